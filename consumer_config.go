@@ -39,6 +39,25 @@ type ConsumerConfig struct {
 	// offsets are stored. Kafka: group.id.
 	GroupID string `yaml:"group_id"`
 
+	// Queue makes the group a queue group. Its members share records instead of partitions, so any
+	// number of them can work on one partition. Brokers lock each record for one member, count its
+	// deliveries, retry it, and finally store it in the dead-letter topic. Records with the same key are
+	// delivered in order, one at a time.
+	//
+	// Queue needs a GroupID. It excludes Partitions, InstanceID, Assignor, ReadNearest, ResetNone,
+	// StartAt and the rebalance functions. Start and Reset apply only when the group first reads a
+	// partition. While a group has members, consumers with another value of Queue fail with
+	// ErrInconsistentGroup. Default false. Kafka: share groups, KIP-932.
+	Queue bool `yaml:"queue"`
+
+	// LockTimeout is the time after which a queue group redelivers the records of a consumer that has
+	// crashed or is unreachable. It does not limit handlers: a running consumer renews its locks.
+	// Default 30s. Range: 1 second to 12 hours. Kafka: share.record.lock.duration.ms.
+	LockTimeout time.Duration `yaml:"lock_timeout"`
+
+	// Unordered lets a queue group deliver records with the same key at the same time. Default false.
+	Unordered bool `yaml:"unordered"`
+
 	// InstanceID makes the consumer a static member: if it closes and returns within
 	// SessionTimeout, it gets its partitions back, and no partition moves. Each running consumer of
 	// a group needs another InstanceID. Default "": the partitions are reassigned when the consumer

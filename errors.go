@@ -47,7 +47,7 @@ var (
 	ErrInstanceInUse            error = mqerr.ErrInstanceInUse            // F: two running consumers have the same InstanceID
 	ErrInstanceFenced           error = mqerr.ErrInstanceFenced           // F: another consumer has taken over the InstanceID
 	ErrUnsupportedAssignor      error = mqerr.ErrUnsupportedAssignor      // F
-	ErrInconsistentGroup        error = mqerr.ErrInconsistentGroup        // F: the group has classic members, which are Kafka clients
+	ErrInconsistentGroup        error = mqerr.ErrInconsistentGroup        // F: the members of the group have another GroupType
 	ErrInvalidSessionTimeout    error = mqerr.ErrInvalidSessionTimeout    // F: only for classic members
 	ErrInvalidPattern           error = mqerr.ErrInvalidPattern           // F
 	ErrOffsetMetadataTooLarge   error = mqerr.ErrOffsetMetadataTooLarge   // F
@@ -57,6 +57,7 @@ var (
 	ErrTopicExists              error = mqerr.ErrTopicExists              // F
 	ErrOutOfOrderSequence       error = mqerr.ErrOutOfOrderSequence       // F: the library handles it
 	ErrProducerFenced           error = mqerr.ErrProducerFenced           // F
+	ErrLockLost                 error = mqerr.ErrLockLost                 // F: in a queue group, the lock has expired, or the record was acknowledged before
 	ErrCorruptLog               error = mqerr.ErrCorruptLog               // F: a broker found damaged data on its disk
 	ErrInternal                 error = mqerr.ErrInternal                 // F: a fault of the broker, or an error that this client is too old to know
 )

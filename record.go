@@ -50,6 +50,11 @@ type Record struct {
 	// producer fills in the current time. If the topic has message.timestamp.type=LogAppendTime,
 	// the broker sets it.
 	Timestamp time.Time
+
+	// Deliveries is the number of this attempt in a queue group: 1 for the first delivery. Brokers
+	// count it, also across crashes. It is 0 for other consumers, and producers ignore it. Kafka:
+	// ConsumerRecord.deliveryCount.
+	Deliveries int
 }
 
 // Header returns the value of the last header with this key, or nil if there is none. Kafka:

@@ -18,6 +18,7 @@ import (
 	"github.com/raftmq/mq/cluster/internal/member"
 	"github.com/raftmq/mq/cluster/internal/metastore"
 	"github.com/raftmq/mq/cluster/internal/peer"
+	"github.com/raftmq/mq/cluster/internal/queues"
 	"github.com/raftmq/mq/cluster/internal/reassign"
 	"github.com/raftmq/mq/cluster/internal/reconcile"
 	"github.com/raftmq/mq/cluster/internal/records"
@@ -36,6 +37,7 @@ import (
 type Node struct {
 	groupCalls   // implements the calls of api.Broker about groups,
 	*recordCalls // records,
+	*queueCalls  // queues,
 	*adminCalls  // topics, brokers and replicas
 
 	cfg   Config
@@ -77,6 +79,7 @@ type Node struct {
 type (
 	groupCalls  = groups.Service
 	recordCalls = records.Service
+	queueCalls  = queues.Service
 	adminCalls  = admin.Service
 )
 

@@ -101,6 +101,9 @@ type GroupSubscription struct {
 	// RebalanceTimeout is the time in which the member must release revoked partitions. Default 0:
 	// that of the broker. Kafka: max.poll.interval.ms, as used by KIP-848.
 	RebalanceTimeout time.Duration
+	// Queue makes the member one of a queue group: see Queues. It is assigned all partitions of its
+	// topics, and releases none.
+	Queue bool
 }
 
 // Assignors.
@@ -115,6 +118,7 @@ type GroupHeartbeatResponse struct {
 	MemberEpoch int32
 	Interval    time.Duration // until the next heartbeat, at most
 	Assignment  []TopicPartition
+	QueueID     uint64 // for a member of a queue group: see DescribeGroupResponse.QueueID
 }
 
 // CommitOffsetsRequest commits offsets of a group. A consumer with fixed partitions has no
@@ -214,6 +218,7 @@ type GroupType string
 const (
 	GroupConsumer GroupType = "consumer" // KIP-848: see Groups.GroupHeartbeat
 	GroupClassic  GroupType = "classic"  // see ClassicGroups
+	GroupQueue    GroupType = "queue"    // see Queues. Kafka: share
 )
 
 // GroupState is the state of a group, as in Kafka.
@@ -242,6 +247,12 @@ type DescribeGroupResponse struct {
 	Members         []GroupMember
 	Type            GroupType
 	ProtocolType    string // of classic members; others than "consumer" have no topics and partitions
+
+	// QueueID is 0 if the group never was a queue group. If the group is deleted and created again, it
+	// gets a larger QueueID, by which partitions know that their delivery state is out of date.
+	QueueID uint64
+	// QueueTopics has the existing topics that the group has ever read as a queue group, sorted.
+	QueueTopics []string
 }
 
 // GroupMember is a member of a group.

@@ -130,6 +130,7 @@ var (
 	ErrTopicExists              = row("TOPIC_ALREADY_EXISTS", Fatal, codeAlreadyExists, "topic exists already")
 	ErrOutOfOrderSequence       = row("OUT_OF_ORDER_SEQUENCE_NUMBER", Fatal, codeFailedPrecondition, "out of order sequence number")
 	ErrProducerFenced           = row("PRODUCER_FENCED", Fatal, codeFailedPrecondition, "producer is fenced by a newer epoch")
+	ErrLockLost                 = row("INVALID_RECORD_STATE", Fatal, codeFailedPrecondition, "the consumer does not have the lock of the record")
 	ErrCorruptLog               = row("KAFKA_STORAGE_ERROR", Fatal, codeDataLoss, "stored data is corrupt")
 	ErrInternal                 = row("UNKNOWN_SERVER_ERROR", Fatal, codeInternal, "internal error")
 )

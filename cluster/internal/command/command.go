@@ -30,6 +30,7 @@ const (
 	ForgetProducers Kind = 13 // ExpireProducers for producers that may still retry a batch
 	AppendIDs       Kind = 14 // Append of a batch whose records have ids
 	ExpireIDs       Kind = 15
+	ChangeQueue     Kind = 16
 )
 
 // HasRecords reports whether the command appends records.

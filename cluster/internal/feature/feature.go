@@ -24,7 +24,7 @@ import (
 
 // Newest is the newest feature level that this build supports. The first byte of each command is
 // the feature level of the cluster.
-const Newest = 4
+const Newest = 5
 
 // BatchesInLog is the level from which brokers store large record batches only in the raft log.
 // Older versions can't open their data directories.
