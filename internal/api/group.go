@@ -234,6 +234,9 @@ const (
 // DescribeGroupRequest requests a group. Errors: ErrUnknownGroup.
 type DescribeGroupRequest struct {
 	Group string
+	// Linearizable makes the response, and ErrUnknownGroup, include all changes of the group that were
+	// committed before the call. It costs a round trip to a majority of the replicas.
+	Linearizable bool
 }
 
 // DescribeGroupResponse is a group with its members, by id.

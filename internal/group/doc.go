@@ -30,4 +30,6 @@
 //
 // Unlike in Kafka, a member gets free partitions before it has released its revoked ones,
 // and a new group epoch that does not concern a member changes nothing that is stored for it.
+//
+// Members of a queue group share all partitions, so none moves: see Queue.
 package group

@@ -21,6 +21,16 @@ const recordVersion = 1
 // versions of mq can read all other groups.
 const classicVersion = 2
 
+// queueVersion is the version of headers with a Queue, and of queue members.
+const queueVersion = 3
+
+// The types of members in a header of queueVersion.
+const (
+	ordinaryMembers = iota
+	classicMembers
+	queueMembers
+)
+
 // EncodeHeader returns the stored record of a state. It has the number of members, and the classic
 // ones themselves.
 func (s *State) EncodeHeader() []byte {
@@ -33,10 +43,51 @@ func (s *State) EncodeHeader() []byte {
 	b = binary.BigEndian.AppendUint64(b, s.TopicsHash)
 	b = binary.AppendVarint(b, s.EmptySince)
 	b = binary.AppendUvarint(b, uint64(s.Size()))
+	if s.Queue.ID != 0 {
+		b[0] = queueVersion
+		b = s.appendQueue(b)
+	}
 	if s.Classic != nil {
 		b = s.Classic.Append(b)
 	}
 	return b
+}
+
+// appendQueue appends the Queue and the type of the members.
+func (s *State) appendQueue(b []byte) []byte {
+	b = binary.AppendUvarint(b, s.Queue.ID)
+	b = binary.AppendUvarint(b, uint64(s.Queue.Changed))
+	b = binary.AppendUvarint(b, uint64(len(s.Queue.Topics)))
+	for _, id := range s.Queue.Topics {
+		b = append(b, id[:]...)
+	}
+	switch {
+	case s.Classic != nil:
+		return append(b, classicMembers)
+	case s.Queue.Active:
+		return append(b, queueMembers)
+	}
+	return append(b, ordinaryMembers)
+}
+
+// queue reads the rest of a header of queueVersion.
+func (d *decoder) queue(s *State) {
+	s.Queue.ID, s.Queue.Changed = d.Uvarint(), d.int32()
+	if s.Queue.ID == 0 {
+		d.Fail()
+	}
+	for range d.Count(len(uuid.UUID{})) {
+		s.Queue.Topics = append(s.Queue.Topics, d.topic())
+	}
+	switch d.Byte() {
+	case ordinaryMembers:
+	case classicMembers:
+		s.Classic = classic.Decode(&d.Reader, s.Epoch)
+	case queueMembers:
+		s.Queue.Active = true
+	default:
+		d.Fail()
+	}
 }
 
 // DecodeHeader reads the record of EncodeHeader. It returns a state with only the classic members,
@@ -52,17 +103,22 @@ func DecodeHeader(b []byte) (s *State, members int, err error) {
 	members = int(d.int32())
 	switch version {
 	case recordVersion:
+	case queueVersion:
+		d.queue(s)
 	case classicVersion:
 		s.Classic = classic.Decode(&d.Reader, s.Epoch)
 	default:
 		d.Fail()
 	}
-	return s, members, d.end(b, classicVersion, "header")
+	return s, members, d.end(b, "header")
 }
 
 // Encode returns the stored record of a member, without its id.
 func (m *Member) Encode() []byte {
 	b := []byte{recordVersion}
+	if m.Queue {
+		b[0] = queueVersion
+	}
 	var away byte
 	if m.Away {
 		away = 1
@@ -112,8 +168,12 @@ func appendPartitions(b []byte, ps []Partition, more func([]byte, Partition) []b
 // DecodeMember reads the record of a member.
 func DecodeMember(id string, b []byte) (*Member, error) {
 	d := decoderOf(b)
-	d.version()
+	version := d.Byte()
+	if version != recordVersion && version != queueVersion {
+		d.Fail()
+	}
 	m := &Member{ID: id, Away: d.Byte() != 0, Held: make(map[Partition]Tenure)}
+	m.Queue = version == queueVersion
 	for _, s := range []*string{&m.InstanceID, &m.ClientID, &m.Pattern, &m.Assignor} {
 		*s = d.Text()
 	}
@@ -125,7 +185,7 @@ func DecodeMember(id string, b []byte) (*Member, error) {
 	m.Seen = d.int32()
 	d.partitions(3, func(p Partition) { m.Held[p] = Tenure{Since: d.int32(), Revoked: d.int32()} })
 	d.partitions(1, func(p Partition) { m.Target = append(m.Target, p) })
-	return m, d.end(b, recordVersion, "member "+id)
+	return m, d.end(b, "member "+id)
 }
 
 // decoder reads a record. After the first error, all values are zero.
@@ -133,9 +193,9 @@ type decoder struct{ unpack.Reader }
 
 func decoderOf(b []byte) decoder { return decoder{unpack.Reader{Rest: b}} }
 
-// end returns an error if the record is invalid, or has a version above newest.
-func (d *decoder) end(record []byte, newest byte, what string) error {
-	if len(record) > 0 && record[0] > newest {
+// end returns an error if the record is invalid, or has a newer version.
+func (d *decoder) end(record []byte, what string) error {
+	if len(record) > 0 && record[0] > queueVersion {
 		return fmt.Errorf("%w: record of a group's %s, version %d", mqerr.ErrNewerFormat, what, record[0])
 	}
 	if !d.Done() {
@@ -144,10 +204,9 @@ func (d *decoder) end(record []byte, newest byte, what string) error {
 	return nil
 }
 
-func (d *decoder) version() {
-	if d.Byte() != recordVersion {
-		d.Fail()
-	}
+func (d *decoder) topic() (id uuid.UUID) {
+	copy(id[:], d.Bytes(uint64(len(id))))
+	return id
 }
 
 // int32 reads a non-negative number.
@@ -162,8 +221,7 @@ func (d *decoder) int32() int32 {
 
 func (d *decoder) partitions(size int, fn func(Partition)) {
 	for range d.Count(len(uuid.UUID{}) + 1) {
-		var id uuid.UUID
-		copy(id[:], d.Bytes(uint64(len(id))))
+		id := d.topic()
 		for range d.Count(size) {
 			fn(Partition{id, d.int32()})
 		}

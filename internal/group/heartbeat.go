@@ -42,6 +42,8 @@ func (h *Heartbeat) Check() error {
 		return fmt.Errorf("%w: member epoch %d", mqerr.ErrInvalidRequest, h.Epoch)
 	case h.Epoch == api.LeaveStaticEpoch && h.InstanceID == "":
 		return fmt.Errorf("%w: a static member needs an instance id", mqerr.ErrInvalidRequest)
+	case h.Queue && h.InstanceID != "":
+		return fmt.Errorf("%w: a member of a queue group can't have an instance id", mqerr.ErrInvalidRequest)
 	case h.Epoch < 0: // the member leaves, so its subscription does not matter
 		return nil
 	case h.Epoch == api.JoinEpoch && len(h.Owned) > 0:
@@ -66,6 +68,7 @@ func (h *Heartbeat) Check() error {
 type Answer struct {
 	Epoch    int32
 	Assigned []Partition // the member must release all others
+	QueueID  uint64      // for a queue member
 	// Known reports that the member has this information already, so the response can wait.
 	Known bool
 	Err   error
@@ -73,9 +76,12 @@ type Answer struct {
 
 // knows reports whether the sender of the heartbeat knows the state of m: it owns all its
 // partitions, and has seen the epochs of all revocations.
-func (h *Heartbeat) knows(m *Member) bool {
+func (h *Heartbeat) knows(s *State, m *Member) bool {
 	if h.Epoch <= 0 {
 		return false
+	}
+	if m.Queue {
+		return h.Epoch >= max(m.Seen, s.Queue.Changed)
 	}
 	assigned := 0
 	for _, p := range h.Owned {
@@ -105,7 +111,7 @@ func (h *Heartbeat) checkEpoch(m *Member, epoch int32) error {
 	if m.Away {
 		return fmt.Errorf("%w: member %s has left", mqerr.ErrFencedMemberEpoch, m.ID)
 	}
-	if h.Epoch < m.Seen || h.Epoch > epoch {
+	if h.Epoch < m.Seen && !m.Queue || h.Epoch > epoch {
 		return fmt.Errorf("%w: member %s has epoch %d to %d, not %d", mqerr.ErrFencedMemberEpoch, m.ID, m.Seen, epoch, h.Epoch)
 	}
 	if i := slices.IndexFunc(h.Owned, func(p Partition) bool { _, ok := m.Held[p]; return !ok }); i >= 0 {

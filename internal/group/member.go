@@ -29,8 +29,14 @@ func (t *step) applyHeartbeat(h *Heartbeat) error {
 		t.setAway(m.ID)
 		return nil
 	}
+	if err := t.checkType(h); err != nil {
+		return err
+	}
 	if !m.sameTopics(h.Subscription) {
 		t.dirty = true
+		if m.Queue {
+			t.joined = append(t.joined, t.edit(m.ID))
+		}
 	}
 	if m.Away || m.ClientID != h.ClientID || !m.Subscription.equal(h.Subscription) {
 		m = t.edit(m.ID)
@@ -78,7 +84,10 @@ func (t *step) instance(id string) *Member {
 
 // join adds a member.
 func (t *step) join(h *Heartbeat) error {
-	t.removeDead(h.MemberID)
+	t.removeDead(h)
+	if err := t.checkType(h); err != nil {
+		return err
+	}
 	was := t.instance(h.InstanceID)
 	switch {
 	case was != nil && !was.Away:
@@ -95,5 +104,8 @@ func (t *step) join(h *Heartbeat) error {
 	m.ID, m.ClientID, m.Subscription, m.Away = h.MemberID, h.ClientID, h.Subscription, false
 	t.members()[m.ID] = m
 	t.joined = append(t.joined, m)
+	if t.now.Queue.Active = h.Queue; h.Queue && t.now.Queue.ID == 0 {
+		t.now.Queue.ID = t.in.QueueID
+	}
 	return nil
 }

@@ -12,7 +12,8 @@ type Input struct {
 	Waiting    []*Heartbeat // of earlier steps: their senders wait for a change
 	Expired    []string     // members whose session has expired
 	MaxMembers int
-	Now        int64 // ms since 1970
+	Now        int64  // ms since 1970
+	QueueID    uint64 // for a group that gets its first queue member
 }
 
 // Output is the result of a step, besides the new state.
@@ -58,9 +59,9 @@ type step struct {
 	in     Input
 	old    *State
 	now    *State
-	copied bool // now has its own map of members
-	dirty  bool // the target is out of date
-	joined []*Member
+	copied bool      // now has its own map of members
+	dirty  bool      // the target is out of date
+	joined []*Member // also queue members with new topics
 	beats  []processed
 }
 
@@ -104,6 +105,13 @@ func (t *step) updateTarget() {
 	}
 	t.now.TopicsHash = hash
 	t.now.Epoch++
+	if t.now.Queue.Active {
+		if hash != t.old.TopicsHash || !t.old.Queue.Active {
+			t.now.Queue.Changed = t.now.Epoch
+			t.addQueueTopics()
+		}
+		return
+	}
 	for id, target := range t.now.target(t.in.Topics) {
 		if slices.Equal(t.now.Members[id].Target, target) {
 			continue
@@ -236,6 +244,6 @@ func (t *step) answer(h *Heartbeat, err error) Answer {
 		return Answer{Epoch: h.Epoch}
 	}
 	a := t.now.Answer(h.MemberID) // an error if the member has left in the same step
-	a.Known = a.Err == nil && h.knows(t.now.Members[h.MemberID])
+	a.Known = a.Err == nil && h.knows(t.now, t.now.Members[h.MemberID])
 	return a
 }

@@ -29,18 +29,18 @@ func parsePrefix(id string) (directory, start string) {
 }
 
 // removeDead removes the members that died with an earlier start of the broker of a new
-// member. Static members may return, and keep their partitions.
-func (t *step) removeDead(id string) {
-	directory, start := parsePrefix(id)
+// member. Static members may return, and keep their partitions, unless the new member is a queue member.
+func (t *step) removeDead(h *Heartbeat) {
+	directory, start := parsePrefix(h.MemberID)
 	if directory == "" {
 		return
 	}
 	for other, m := range t.now.Members {
 		switch d, s := parsePrefix(other); {
-		case d != directory || s == start || m.Away:
-		case m.InstanceID == "":
+		case d != directory || s == start:
+		case m.InstanceID == "" || h.Queue:
 			t.remove(other)
-		default:
+		case !m.Away:
 			t.setAway(other)
 		}
 	}

@@ -36,11 +36,12 @@ type Subscription struct {
 	Assignor         string   // "": uniform
 	SessionTimeout   time.Duration
 	RebalanceTimeout time.Duration
+	Queue            bool // see Queue
 }
 
 func (s Subscription) equal(o Subscription) bool {
 	return slices.Equal(s.Topics, o.Topics) && s.Pattern == o.Pattern && s.Assignor == o.Assignor &&
-		s.SessionTimeout == o.SessionTimeout && s.RebalanceTimeout == o.RebalanceTimeout
+		s.SessionTimeout == o.SessionTimeout && s.RebalanceTimeout == o.RebalanceTimeout && s.Queue == o.Queue
 }
 
 // sameTopics reports whether two subscriptions have the same topics and assignor.
@@ -56,7 +57,8 @@ type Member struct {
 	Subscription
 
 	// Seen is the newest member epoch in its heartbeats when this record was stored.
-	// Heartbeats with an older epoch are out of date.
+	// Heartbeats with an older epoch are out of date. A queue member with an older epoch may
+	// not know the assignment of its subscription.
 	Seen int32
 	// Away marks a static member that has left and may return. It keeps its partitions until
 	// its session expires.
@@ -141,6 +143,8 @@ type State struct {
 	// is the generation.
 	Classic *classic.State
 
+	Queue Queue
+
 	hashed *Topics // of the last comparison with TopicsHash
 }
 
@@ -154,7 +158,8 @@ func (s *State) Size() int {
 
 // WithClassic returns the next state after a change of classic members. now is in ms since 1970.
 func (s *State) WithClassic(c *classic.State, now int64) *State {
-	next := &State{Revision: s.Revision + 1, Epoch: c.Generation, Classic: c}
+	next := &State{Revision: s.Revision + 1, Epoch: c.Generation, Classic: c, Queue: s.Queue}
+	next.Queue.Active = false
 	if len(c.Members) == 0 {
 		next.EmptySince = cmp.Or(s.EmptySince, now)
 	}
@@ -196,11 +201,14 @@ func (s *State) Reads(topic string) bool {
 // ids returns the ids of the members, sorted.
 func (s *State) ids() []string { return slices.Sorted(maps.Keys(s.Members)) }
 
-// Answer returns the response to a heartbeat that changes nothing.
+// Answer returns the response to a heartbeat that changes nothing. s must be a result of Next.
 func (s *State) Answer(id string) Answer {
 	m := s.Members[id]
 	if m == nil {
 		return Answer{Err: fmt.Errorf("%w: %s", mqerr.ErrUnknownMember, id)}
+	}
+	if m.Queue {
+		return Answer{Epoch: s.Epoch, Assigned: s.hashed.Partitions(m.Subscription), QueueID: s.Queue.ID}
 	}
 	return Answer{Epoch: s.Epoch, Assigned: m.Assigned()}
 }

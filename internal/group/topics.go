@@ -117,6 +117,15 @@ func (t *Topics) hash(members map[string]*Member) uint64 {
 	if len(members) == 0 {
 		return 0
 	}
+	h := fnv.New64a()
+	for _, topic := range t.subscribed(members) {
+		_, _ = h.Write(binary.BigEndian.AppendUint32(topic.ID[:], uint32(topic.Partitions)))
+	}
+	return h.Sum64()
+}
+
+// subscribed returns the topics that any member subscribes to, by name.
+func (t *Topics) subscribed(members map[string]*Member) (out []Topic) {
 	r := resolver{topics: t}
 	read := make([]bool, len(t.all))
 	for _, m := range members {
@@ -124,11 +133,10 @@ func (t *Topics) hash(members map[string]*Member) uint64 {
 			read[i] = true
 		}
 	}
-	h := fnv.New64a()
 	for i, topic := range t.all {
 		if read[i] {
-			_, _ = h.Write(binary.BigEndian.AppendUint32(topic.ID[:], uint32(topic.Partitions)))
+			out = append(out, topic)
 		}
 	}
-	return h.Sum64()
+	return out
 }

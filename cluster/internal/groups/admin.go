@@ -69,6 +69,8 @@ func typeOf(s *group.State) api.GroupType {
 	switch {
 	case s.Classic != nil:
 		return api.GroupClassic
+	case s.Queue.Active:
+		return api.GroupQueue
 	case s.Revision > 0:
 		return api.GroupConsumer
 	}
@@ -109,7 +111,7 @@ func (s Service) find(ctx context.Context, name string) (*found, error) {
 	}
 	state, err := shard.State(name)
 	if live.classic != nil {
-		state = &group.State{Revision: state.Revision, Epoch: live.classic.Generation, Classic: live.classic}
+		state = &group.State{Revision: state.Revision, Epoch: live.classic.Generation, Classic: live.classic, Queue: state.Queue}
 	}
 	exists := state.Revision > 0 || state.Size() > 0
 	if err == nil && !exists {
@@ -124,8 +126,31 @@ func (s Service) find(ctx context.Context, name string) (*found, error) {
 	return &found{shard, state, live}, nil
 }
 
+// catchUp waits until this broker has all changes of a group that were committed before the call.
+func (s Service) catchUp(ctx context.Context, name string) error {
+	if err := checkGroupID(name); err != nil {
+		return err
+	}
+	shard, err := s.shard(ctx, name, false)
+	if err == nil && shard == nil { // the shard may be new
+		if err := s.c.broker.Refresh(); err != nil {
+			return fmt.Errorf("group %s: %w: %s", name, mqerr.ErrCoordinatorLoading, err.Error())
+		}
+		shard, err = s.shard(ctx, name, false)
+	}
+	if err != nil || shard == nil {
+		return err
+	}
+	return shard.Raft.CatchUp(ctx)
+}
+
 // DescribeGroup returns the state and the members of a group.
 func (s Service) DescribeGroup(ctx context.Context, req *api.DescribeGroupRequest) (*api.DescribeGroupResponse, error) {
+	if req.Linearizable {
+		if err := s.catchUp(ctx, req.Group); err != nil {
+			return nil, err
+		}
+	}
 	found, err := s.find(ctx, req.Group)
 	if err != nil {
 		return nil, err
@@ -134,7 +159,17 @@ func (s Service) DescribeGroup(ctx context.Context, req *api.DescribeGroupReques
 	resp := &api.DescribeGroupResponse{
 		Group: req.Group, State: kindOfState(state), Coordinator: s.c.broker.ID,
 		Epoch: state.Epoch, AssignmentEpoch: state.Epoch, Assignor: state.Assignor(),
-		Type: typeOf(state), ProtocolType: protocolType(state),
+		Type: typeOf(state), ProtocolType: protocolType(state), QueueID: state.Queue.ID,
+	}
+	for _, id := range state.Queue.Topics {
+		if t := meta.TopicsByID[id]; t != nil {
+			resp.QueueTopics = append(resp.QueueTopics, t.Name)
+		}
+	}
+	slices.Sort(resp.QueueTopics)
+	var topics *group.Topics
+	if state.Queue.Active {
+		resp.Assignor, topics = "", topicsOf(meta)
 	}
 	if state.Classic != nil {
 		resp.Assignor, resp.Members = state.Classic.Protocol, classicMembers(meta, state.Classic)
@@ -143,6 +178,10 @@ func (s Service) DescribeGroup(ctx context.Context, req *api.DescribeGroupReques
 		m := state.Members[id]
 		described := describeMember(meta, m)
 		described.Epoch, described.ClientHost = state.EpochOf(m), found.live.hosts[id]
+		if m.Queue {
+			described.Assigned = topicPartitions(meta, topics.Partitions(m.Subscription))
+			described.Target = described.Assigned
+		}
 		resp.Members = append(resp.Members, described)
 	}
 	now := s.c.broker.Clock.Monotonic()
@@ -162,7 +201,7 @@ func describeMember(meta *metadata.State, m *group.Member) api.GroupMember {
 		MemberID: m.ID, InstanceID: m.InstanceID, ClientID: m.ClientID,
 		GroupSubscription: api.GroupSubscription{
 			Topics: m.Topics, Pattern: m.Pattern, Assignor: m.Assignor,
-			SessionTimeout: m.SessionTimeout, RebalanceTimeout: m.RebalanceTimeout,
+			SessionTimeout: m.SessionTimeout, RebalanceTimeout: m.RebalanceTimeout, Queue: m.Queue,
 		},
 		Assigned: topicPartitions(meta, m.Assigned()), Target: topicPartitions(meta, m.Target), Revoking: topicPartitions(meta, m.Revoking()),
 	}

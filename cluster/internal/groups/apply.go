@@ -236,7 +236,7 @@ func (t *tx) expire(c Delete) command.Result {
 	if err != nil {
 		return command.Refused(err)
 	}
-	if members > 0 || s.Revision != c.Revision {
+	if members > 0 || s.Revision != c.Revision || s.Queue.ID != 0 {
 		return command.Result{} // it is in use again
 	}
 	var old [][]byte

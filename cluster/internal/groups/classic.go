@@ -147,6 +147,8 @@ func (c *Coordinator) withClassic(shard uint64, name string, fn func(*liveGroup,
 	switch {
 	case err != nil:
 		fn(nil, err)
+	case len(g.state.Members) > 0 && g.state.Queue.Active:
+		fn(nil, fmt.Errorf("%w: the group has queue members", mqerr.ErrInconsistentGroup))
 	case len(g.state.Members) > 0:
 		fn(nil, fmt.Errorf("%w: they are not classic ones", mqerr.ErrInconsistentGroup))
 	case g.classic == nil && (g.proposed != nil || g.uncertain):

@@ -31,6 +31,7 @@ type ChangeGroup struct {
 	Revision uint64   `json:"revision"` // the revision to replace; 0 for a new group
 	Header   []byte   `json:"header"`
 	Classic  bool     `json:"classic,omitempty"` // Header has classic members, for which all brokers need a newer version
+	Queue    bool     `json:"queue,omitempty"`   // Header has a group.Queue, which needs a newer version too
 	Put      []Member `json:"put,omitempty"`
 	Deleted  []string `json:"deleted,omitempty"`
 }

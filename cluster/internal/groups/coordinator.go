@@ -223,13 +223,16 @@ func (c *Coordinator) updateTopics() {
 	if s == c.meta || c.broker.Loaded() != nil {
 		return
 	}
-	c.meta = s
+	c.meta, c.topics = s, topicsOf(s)
+	c.each(func(g *liveGroup) { c.step(g, nil) })
+}
+
+func topicsOf(s *metadata.State) *group.Topics {
 	topics := make([]group.Topic, 0, len(s.Topics))
 	for _, t := range s.Topics {
 		topics = append(topics, group.Topic{Name: t.Name, ID: t.ID, Partitions: int32(len(t.Partitions))})
 	}
-	c.topics = group.NewTopics(topics)
-	c.each(func(g *liveGroup) { c.step(g, nil) })
+	return group.NewTopics(topics)
 }
 
 // load reads the groups with members of a shard.
@@ -380,7 +383,7 @@ func (c *Coordinator) step(g *liveGroup, expired []string) {
 	}
 	clear(g.held) // they are part of this step
 	g.proposed = &step{next: next, heartbeats: append(heartbeats, waiting...), answers: out.Answers}
-	cmd := ChangeGroup{Group: g.name, Revision: g.state.Revision, Header: next.EncodeHeader(), Deleted: out.Deleted}
+	cmd := ChangeGroup{Group: g.name, Revision: g.state.Revision, Header: next.EncodeHeader(), Queue: next.Queue.ID != 0, Deleted: out.Deleted}
 	for _, m := range out.Put {
 		cmd.Put = append(cmd.Put, Member{m.ID, m.Encode()})
 	}
@@ -402,6 +405,8 @@ func (c *Coordinator) proposeStep(g *liveGroup, cmd ChangeGroup) {
 
 func (c *Coordinator) next(g *liveGroup, heartbeats, waiting []*heartbeat, expired []string) (*group.State, group.Output) {
 	in := group.Input{Topics: c.topics, Expired: expired, MaxMembers: c.broker.MaxMembers, Now: c.broker.Clock.Stamp(g.shard.Age)}
+	// The command that stores this id has at least this index. So a later group gets a larger id.
+	in.QueueID = g.shard.KV.Applied() + 1
 	for _, h := range heartbeats {
 		in.Heartbeats = append(in.Heartbeats, h.Heartbeat)
 	}

@@ -109,6 +109,17 @@ func (f *fakeBroker) LeaderEpoch() (int32, error) { return 1, nil }
 func (f *fakeBroker) Leader() int32               { return 1 }
 func (f *fakeBroker) ReadError(err error) error   { return err }
 
+// CatchUp applies the command that timed out, as if a majority had committed it.
+func (f *fakeBroker) CatchUp(context.Context) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.late != nil {
+		f.late()
+		f.late = nil
+	}
+	return nil
+}
+
 func (f *fakeBroker) Propose(k command.Kind, body []byte, _ time.Duration, done func(command.Result)) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -10,6 +10,8 @@ import (
 
 	"github.com/google/uuid"
 
+	"github.com/raftmq/mq/cluster/internal/command"
+	"github.com/raftmq/mq/cluster/internal/feature"
 	"github.com/raftmq/mq/cluster/internal/metadata"
 	"github.com/raftmq/mq/internal/api"
 	"github.com/raftmq/mq/internal/group"
@@ -45,10 +47,15 @@ func (s Service) GroupHeartbeat(ctx context.Context, req *api.GroupHeartbeatRequ
 	if err == nil {
 		err = b.checkLoaded()
 	}
+	if err == nil && h.Queue && h.Epoch == api.JoinEpoch {
+		err = b.Metadata().CheckFeature("a queue group", feature.FieldsLevel(uint8(command.ChangeGroup), ChangeGroup{Queue: true}))
+	}
 	if err != nil {
 		return nil, fmt.Errorf("group %s: %w", req.Group, err)
 	}
-	h.Owned = partitions(b.Metadata(), req.Owned)
+	if !h.Queue {
+		h.Owned = partitions(b.Metadata(), req.Owned)
+	}
 	shard, err := s.shard(ctx, req.Group, h.Epoch == api.JoinEpoch)
 	switch {
 	case err != nil:
@@ -69,7 +76,7 @@ func (s Service) GroupHeartbeat(ctx context.Context, req *api.GroupHeartbeatRequ
 	}
 	return &api.GroupHeartbeatResponse{
 		MemberEpoch: a.Epoch, Interval: min(b.HeartbeatInterval, max(h.SessionTimeout/3, api.MinSession/3)),
-		Assignment: topicPartitions(b.Metadata(), a.Assigned),
+		Assignment: topicPartitions(b.Metadata(), a.Assigned), QueueID: a.QueueID,
 	}, nil
 }
 
@@ -79,7 +86,7 @@ func (b *Broker) checkHeartbeat(req *api.GroupHeartbeatRequest) (*group.Heartbea
 		MemberID: req.MemberID, InstanceID: req.InstanceID, ClientID: req.ClientID, Epoch: req.MemberEpoch,
 		Subscription: group.Subscription{
 			Topics: slices.Clone(req.Topics), Pattern: req.Pattern, Assignor: req.Assignor,
-			SessionTimeout: req.SessionTimeout, RebalanceTimeout: req.RebalanceTimeout,
+			SessionTimeout: req.SessionTimeout, RebalanceTimeout: req.RebalanceTimeout, Queue: req.Queue,
 		},
 	}
 	slices.Sort(h.Topics)

@@ -104,7 +104,9 @@ func (s *Shard) expired(before int64, topics map[uuid.UUID]bool) (map[string]uin
 		}
 	}
 	for name, state := range states {
-		if _, has := newest[name]; !has && state.Size() == 0 {
+		if state.Queue.ID != 0 { // its partitions may have records that wait for months
+			delete(due, name)
+		} else if _, has := newest[name]; !has && state.Size() == 0 {
 			due[name] = state.Revision
 		}
 	}

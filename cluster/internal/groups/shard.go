@@ -10,6 +10,7 @@
 package groups
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"hash/fnv"
@@ -45,6 +46,8 @@ type Raft interface {
 	// Propose proposes a command. done is called exactly once, maybe before Propose returns. It
 	// must not block.
 	Propose(k command.Kind, body []byte, timeout time.Duration, done func(command.Result))
+	// CatchUp waits until the replica has applied everything that was committed before the call.
+	CatchUp(context.Context) error
 	// ReadError handles an error from a read of the store, and returns the error to report. If the
 	// replica is damaged, it is replaced.
 	ReadError(error) error

@@ -3741,8 +3741,10 @@ func (x *GroupHeartbeatResponse) GetAssignment() []*PartitionsOfTopic {
 
 // DescribeGroupRequest asks for one group.
 type DescribeGroupRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Group         string                 `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Group string                 `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
+	// The answer includes all changes that were committed before the call.
+	Linearizable  bool `protobuf:"varint,2,opt,name=linearizable,proto3" json:"linearizable,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3782,6 +3784,13 @@ func (x *DescribeGroupRequest) GetGroup() string {
 		return x.Group
 	}
 	return ""
+}
+
+func (x *DescribeGroupRequest) GetLinearizable() bool {
+	if x != nil {
+		return x.Linearizable
+	}
+	return false
 }
 
 // DescribeGroupResponse is a group with its members.
@@ -5380,9 +5389,10 @@ const file_mq_v1_broker_proto_rawDesc = "" +
 	"\binterval\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\binterval\x128\n" +
 	"\n" +
 	"assignment\x18\x03 \x03(\v2\x18.mq.v1.PartitionsOfTopicR\n" +
-	"assignment\",\n" +
+	"assignment\"P\n" +
 	"\x14DescribeGroupRequest\x12\x14\n" +
-	"\x05group\x18\x01 \x01(\tR\x05group\"\xa9\x02\n" +
+	"\x05group\x18\x01 \x01(\tR\x05group\x12\"\n" +
+	"\flinearizable\x18\x02 \x01(\bR\flinearizable\"\xa9\x02\n" +
 	"\x15DescribeGroupResponse\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x12\x14\n" +
 	"\x05state\x18\x02 \x01(\tR\x05state\x12 \n" +

@@ -68,11 +68,11 @@ func (c *Calls) DescribeGroup(ctx context.Context, q *api.DescribeGroupRequest) 
 }
 
 func encodeDescribeGroupRequest(q *api.DescribeGroupRequest) *mqpb.DescribeGroupRequest {
-	return &mqpb.DescribeGroupRequest{Group: q.Group}
+	return &mqpb.DescribeGroupRequest{Group: q.Group, Linearizable: q.Linearizable}
 }
 
 func decodeDescribeGroupRequest(_ *checker, m *mqpb.DescribeGroupRequest) *api.DescribeGroupRequest {
-	return &api.DescribeGroupRequest{Group: m.GetGroup()}
+	return &api.DescribeGroupRequest{Group: m.GetGroup(), Linearizable: m.GetLinearizable()}
 }
 
 func encodeDescribeGroupResponse(a *api.DescribeGroupResponse) *mqpb.DescribeGroupResponse {
