@@ -20,12 +20,12 @@ type fetchLimit struct{ *answers.Limit }
 // largest is the largest answer that a broker should read. A connection has room for two.
 func (s fetchLimit) largest() int { return max(s.Share()/2, 1) }
 
-// fetched is the answer to one fetch.
+// fetched is the answer to one Fetch or Acquire.
 type fetched struct{ *answers.Answer }
 
 // leaving is an answer on its way to the codec.
 type leaving struct {
-	message *mqpb.FetchResponse
+	message any // *mqpb.FetchResponse or *mqpb.AcquireResponse
 	fetched
 }
 
@@ -33,8 +33,13 @@ type leaving struct {
 const minCounted = 2 << 10
 
 // marshal encodes the answer. Its last buffer reports when grpc has sent it, or dropped it.
-func (l *leaving) marshal() (mem.BufferSlice, error) {
-	data, err := wire.MarshalFetchResponse(l.message)
+func (l *leaving) marshal() (data mem.BufferSlice, err error) {
+	switch m := l.message.(type) {
+	case *mqpb.FetchResponse:
+		data, err = wire.MarshalFetchResponse(m)
+	case *mqpb.AcquireResponse:
+		data, err = wire.MarshalAcquireResponse(m)
+	}
 	if err != nil {
 		l.Free()
 		return nil, err
@@ -79,7 +84,7 @@ func (s fetchLimit) TagConn(ctx context.Context, info *stats.ConnTagInfo) contex
 // TagRPC implements stats.Handler.
 func (s fetchLimit) TagRPC(ctx context.Context, info *stats.RPCTagInfo) context.Context {
 	to, ok := ctx.Value(connectionKey{}).(*answers.Connection)
-	if !ok || info.FullMethodName != methodPrefix+"Fetch" {
+	if !ok || info.FullMethodName != methodPrefix+"Fetch" && info.FullMethodName != methodPrefix+"Acquire" {
 		return ctx
 	}
 	return context.WithValue(ctx, fetchedKey{}, fetched{to.Answer()})

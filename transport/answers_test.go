@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"net"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -312,4 +313,49 @@ func TestFetch_BuffersAreReusedOnlyAfterTheyWereSent(t *testing.T) {
 		})
 	}
 	wg.Wait()
+}
+
+func TestMemory_AcquireWithoutRoomOnlyAcknowledges(t *testing.T) {
+	t.Parallel()
+	const room = 2 // answers of a connection
+	asked, next := make(chan *api.AcquireRequest, room+1), make(chan struct{})
+	s := serve(t, transporttest.NewBackend(func(ctx context.Context, q *api.AcquireRequest) (*api.AcquireResponse, error) {
+		asked <- q
+		select {
+		case <-next:
+		case <-ctx.Done():
+		}
+		return &api.AcquireResponse{Batch: make([]byte, q.MaxRecords)}, nil
+	}), transport.ServerConfig{MaxAnswerBytes: 8000})
+	c := dial(t, s.Addr().String(), transport.ClientConfig{})
+	var wg sync.WaitGroup
+	for i := range room + 1 {
+		wg.Go(func() {
+			if _, err := c.Acquire(within(t), &api.AcquireRequest{MaxRecords: 500, MaxBytes: 1 << 30, Acks: make([]api.Ack, 1)}); err != nil {
+				t.Error(err)
+			}
+		})
+		if q := transporttest.Await(t, asked); (q.MaxRecords > 0) != (i < room) || q.MaxBytes != 1000 || len(q.Acks) != 1 {
+			t.Errorf("request %d: %+v", i, q)
+		}
+	}
+	close(next)
+	wg.Wait()
+	until(t, s, "all memory is free", func(st transport.ServerStats) bool { return st.AnswerBytes == 0 })
+}
+
+func TestAcquire_LargestRequestArrives(t *testing.T) {
+	t.Parallel()
+	s := serve(t, transporttest.NewBackend(func(_ context.Context, q *api.AcquireRequest) (*api.AcquireResponse, error) {
+		return &api.AcquireResponse{Available: len(q.Acks), Batch: []byte(q.Acks[0].Reason)}, nil
+	}), transport.ServerConfig{})
+	c := dial(t, s.Addr().String(), transport.ClientConfig{})
+	ack := api.Ack{Offset: 1 << 62, Deliveries: 1 << 30, Type: api.AckRelease, Delay: api.MaxRetryDelay, Reason: strings.Repeat("€", 2000)}
+	acks := slices.Repeat([]api.Ack{ack}, api.MaxLocks+1)
+	if a, err := c.Acquire(within(t), &api.AcquireRequest{Acks: acks[1:]}); err != nil || a.Available != api.MaxLocks || string(a.Batch) != "€€€" {
+		t.Errorf("got %+v, %v", a, err)
+	}
+	if _, err := c.Acquire(within(t), &api.AcquireRequest{Acks: acks}); !errors.Is(err, mqerr.ErrInvalidRequest) {
+		t.Errorf("too many: got %v", err)
+	}
 }

@@ -327,6 +327,10 @@ func TestDeadline_LongPollKeepsItsMaxWait(t *testing.T) {
 			tell(ctx)
 			return &api.FetchResponse{}, nil
 		},
+		func(ctx context.Context, _ *api.AwaitRecordsRequest) (*api.AwaitRecordsResponse, error) {
+			tell(ctx)
+			return &api.AwaitRecordsResponse{}, nil
+		},
 		func(ctx context.Context, _ *api.GroupHeartbeatRequest) (*api.GroupHeartbeatResponse, error) {
 			tell(ctx)
 			return &api.GroupHeartbeatResponse{}, nil
@@ -335,6 +339,10 @@ func TestDeadline_LongPollKeepsItsMaxWait(t *testing.T) {
 	for name, poll := range map[string]func(context.Context) error{
 		"Fetch": func(ctx context.Context) error {
 			_, err := c.Fetch(ctx, &api.FetchRequest{MaxWait: wait})
+			return err
+		},
+		"AwaitRecords": func(ctx context.Context) error {
+			_, err := c.AwaitRecords(ctx, &api.AwaitRecordsRequest{MaxWait: wait})
 			return err
 		},
 		"GroupHeartbeat": func(ctx context.Context) error {

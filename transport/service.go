@@ -52,7 +52,11 @@ func (s *Server) service() *grpc.ServiceDesc {
 // front returns an api.Broker that sees every call before b.
 func (s *Server) front(b api.Broker) api.Broker {
 	return api.FromHandler(func(ctx context.Context, call *api.Call, done func(any, error)) {
-		if q, ok := call.Request.(*api.FetchRequest); ok {
+		switch q := call.Request.(type) {
+		case *api.AcquireRequest:
+			done(s.acquire(ctx, b, q))
+			return
+		case *api.FetchRequest:
 			if most := s.cfg.MaxFetchBytes; q.MaxBytes <= 0 || q.MaxBytes > most {
 				q.MaxBytes = most
 			}
@@ -63,6 +67,37 @@ func (s *Server) front(b api.Broker) api.Broker {
 	})
 }
 
+const (
+	// maxAcquireBytes limits AcquireRequest.MaxBytes. It is far below MaxFetchBytes, because each
+	// request reserves so much until its locks are committed.
+	maxAcquireBytes = 1 << 20
+	// acquireWait limits the wait for memory, so that acknowledgements and renewals arrive in time.
+	acquireWait = api.MinLockTimeout / 5
+)
+
+// acquire reserves memory for the response before the broker locks records. If there is no memory,
+// the request only acknowledges records, and the member asks again.
+func (s *Server) acquire(ctx context.Context, b api.Broker, q *api.AcquireRequest) (*api.AcquireResponse, error) {
+	if q.MaxRecords <= 0 {
+		return b.Acquire(ctx, q)
+	}
+	if most := min(s.cfg.MaxFetchBytes, maxAcquireBytes); q.MaxBytes <= 0 || q.MaxBytes > most {
+		q.MaxBytes = most
+	}
+	answer := fetchedOf(ctx)
+	wait, cancel := context.WithTimeout(ctx, acquireWait)
+	defer cancel()
+	if answer.Hold(wait, q.MaxBytes) != nil {
+		q.MaxRecords = 0
+		return b.Acquire(ctx, q)
+	}
+	a, err := b.Acquire(ctx, q)
+	if err != nil {
+		return nil, err
+	}
+	return a, answer.Hold(ctx, cap(a.Batch))
+}
+
 // answer handles a unary call. It converts errors of the broker to gRPC statuses.
 func (s *Server) answer(ctx context.Context, m *wire.Method, b api.Broker, q any) (any, error) {
 	end := s.meter.begin(m.Name)
@@ -70,8 +105,9 @@ func (s *Server) answer(ctx context.Context, m *wire.Method, b api.Broker, q any
 	defer cancel()
 	a, err := s.withinBounds(early, m, b, q)
 	end(err)
-	if m, ok := a.(*mqpb.FetchResponse); ok {
-		a = &leaving{m, fetchedOf(ctx)}
+	switch a.(type) {
+	case *mqpb.FetchResponse, *mqpb.AcquireResponse:
+		a = &leaving{a, fetchedOf(ctx)}
 	}
 	return a, wire.EncodeStatus(ctx, err)
 }

@@ -19,6 +19,7 @@ type Broker interface {
 	Logs
 	Topics
 	Groups
+	Queues
 	Cluster
 }
 

@@ -25,6 +25,22 @@ type Queues interface {
 	AlterQueue(ctx context.Context, req *AlterQueueRequest) (*AlterQueueResponse, error)
 }
 
+func (h handled) Acquire(ctx context.Context, q *AcquireRequest) (*AcquireResponse, error) {
+	return handle(ctx, h, "Acquire", q, Broker.Acquire)
+}
+
+func (h handled) AwaitRecords(ctx context.Context, q *AwaitRecordsRequest) (*AwaitRecordsResponse, error) {
+	return handle(ctx, h, "AwaitRecords", q, Broker.AwaitRecords)
+}
+
+func (h handled) DescribeQueue(ctx context.Context, q *DescribeQueueRequest) (*DescribeQueueResponse, error) {
+	return handle(ctx, h, "DescribeQueue", q, Broker.DescribeQueue)
+}
+
+func (h handled) AlterQueue(ctx context.Context, q *AlterQueueRequest) (*AlterQueueResponse, error) {
+	return handle(ctx, h, "AlterQueue", q, Broker.AlterQueue)
+}
+
 // Limits of queue groups.
 const (
 	MinLockTimeout = time.Second

@@ -136,6 +136,7 @@ func (a *Answer) Hold(ctx context.Context, bytes int) error {
 		case <-look.C:
 			l.closeStalled()
 		case <-ctx.Done():
+			l.closeStalled() // the wait may be shorter than a tick
 		}
 	}
 	l.mu.Lock()

@@ -3499,8 +3499,10 @@ type GroupSubscription struct {
 	SessionTimeout *durationpb.Duration `protobuf:"bytes,4,opt,name=session_timeout,json=sessionTimeout,proto3" json:"session_timeout,omitempty"`
 	// How long the member may take to give up partitions; 0: the broker's default.
 	RebalanceTimeout *durationpb.Duration `protobuf:"bytes,5,opt,name=rebalance_timeout,json=rebalanceTimeout,proto3" json:"rebalance_timeout,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// The member belongs to a queue group. It is assigned all partitions.
+	Queue         bool `protobuf:"varint,6,opt,name=queue,proto3" json:"queue,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *GroupSubscription) Reset() {
@@ -3566,6 +3568,13 @@ func (x *GroupSubscription) GetRebalanceTimeout() *durationpb.Duration {
 		return x.RebalanceTimeout
 	}
 	return nil
+}
+
+func (x *GroupSubscription) GetQueue() bool {
+	if x != nil {
+		return x.Queue
+	}
+	return false
 }
 
 // GroupHeartbeatRequest is a sign of life of a member of a group. It says
@@ -3682,8 +3691,10 @@ type GroupHeartbeatResponse struct {
 	state       protoimpl.MessageState `protogen:"open.v1"`
 	MemberEpoch int32                  `protobuf:"varint,1,opt,name=member_epoch,json=memberEpoch,proto3" json:"member_epoch,omitempty"`
 	// Until the next heartbeat, at most.
-	Interval      *durationpb.Duration `protobuf:"bytes,2,opt,name=interval,proto3" json:"interval,omitempty"`
-	Assignment    []*PartitionsOfTopic `protobuf:"bytes,3,rep,name=assignment,proto3" json:"assignment,omitempty"`
+	Interval   *durationpb.Duration `protobuf:"bytes,2,opt,name=interval,proto3" json:"interval,omitempty"`
+	Assignment []*PartitionsOfTopic `protobuf:"bytes,3,rep,name=assignment,proto3" json:"assignment,omitempty"`
+	// For a member of a queue group; as in DescribeGroupResponse.
+	QueueId       uint64 `protobuf:"varint,4,opt,name=queue_id,json=queueId,proto3" json:"queue_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3737,6 +3748,13 @@ func (x *GroupHeartbeatResponse) GetAssignment() []*PartitionsOfTopic {
 		return x.Assignment
 	}
 	return nil
+}
+
+func (x *GroupHeartbeatResponse) GetQueueId() uint64 {
+	if x != nil {
+		return x.QueueId
+	}
+	return 0
 }
 
 // DescribeGroupRequest asks for one group.
@@ -3808,8 +3826,13 @@ type DescribeGroupResponse struct {
 	Assignor        string         `protobuf:"bytes,6,opt,name=assignor,proto3" json:"assignor,omitempty"`
 	Members         []*GroupMember `protobuf:"bytes,7,rep,name=members,proto3" json:"members,omitempty"`
 	// As in GroupInfo.
-	Type          string `protobuf:"bytes,8,opt,name=type,proto3" json:"type,omitempty"`
-	ProtocolType  string `protobuf:"bytes,9,opt,name=protocol_type,json=protocolType,proto3" json:"protocol_type,omitempty"`
+	Type         string `protobuf:"bytes,8,opt,name=type,proto3" json:"type,omitempty"`
+	ProtocolType string `protobuf:"bytes,9,opt,name=protocol_type,json=protocolType,proto3" json:"protocol_type,omitempty"`
+	// 0 if the group never was a queue group. A group that is created again gets
+	// a larger id.
+	QueueId uint64 `protobuf:"varint,10,opt,name=queue_id,json=queueId,proto3" json:"queue_id,omitempty"`
+	// The existing topics that the group has read as a queue group.
+	QueueTopics   []string `protobuf:"bytes,11,rep,name=queue_topics,json=queueTopics,proto3" json:"queue_topics,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3905,6 +3928,20 @@ func (x *DescribeGroupResponse) GetProtocolType() string {
 		return x.ProtocolType
 	}
 	return ""
+}
+
+func (x *DescribeGroupResponse) GetQueueId() uint64 {
+	if x != nil {
+		return x.QueueId
+	}
+	return 0
+}
+
+func (x *DescribeGroupResponse) GetQueueTopics() []string {
+	if x != nil {
+		return x.QueueTopics
+	}
+	return nil
 }
 
 // GroupMember is a member of a group.
@@ -5079,6 +5116,1057 @@ func (x *ErrorFacts) GetNotInLog() bool {
 	return false
 }
 
+// Queue identifies the delivery state of a queue group in a partition.
+type Queue struct {
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	TopicPartition *TopicPartition        `protobuf:"bytes,1,opt,name=topic_partition,json=topicPartition,proto3" json:"topic_partition,omitempty"`
+	Group          string                 `protobuf:"bytes,2,opt,name=group,proto3" json:"group,omitempty"`
+	// From the coordinator of the group.
+	QueueId       uint64 `protobuf:"varint,3,opt,name=queue_id,json=queueId,proto3" json:"queue_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Queue) Reset() {
+	*x = Queue{}
+	mi := &file_mq_v1_broker_proto_msgTypes[78]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Queue) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Queue) ProtoMessage() {}
+
+func (x *Queue) ProtoReflect() protoreflect.Message {
+	mi := &file_mq_v1_broker_proto_msgTypes[78]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Queue.ProtoReflect.Descriptor instead.
+func (*Queue) Descriptor() ([]byte, []int) {
+	return file_mq_v1_broker_proto_rawDescGZIP(), []int{78}
+}
+
+func (x *Queue) GetTopicPartition() *TopicPartition {
+	if x != nil {
+		return x.TopicPartition
+	}
+	return nil
+}
+
+func (x *Queue) GetGroup() string {
+	if x != nil {
+		return x.Group
+	}
+	return ""
+}
+
+func (x *Queue) GetQueueId() uint64 {
+	if x != nil {
+		return x.QueueId
+	}
+	return 0
+}
+
+// QueuePolicy has the settings of a member. A partition applies those of the
+// latest request.
+type QueuePolicy struct {
+	state       protoimpl.MessageState `protogen:"open.v1"`
+	LockTimeout *durationpb.Duration   `protobuf:"bytes,1,opt,name=lock_timeout,json=lockTimeout,proto3" json:"lock_timeout,omitempty"`
+	// Negative: no limit.
+	MaxAttempts int32                `protobuf:"varint,2,opt,name=max_attempts,json=maxAttempts,proto3" json:"max_attempts,omitempty"`
+	Backoff     *durationpb.Duration `protobuf:"bytes,3,opt,name=backoff,proto3" json:"backoff,omitempty"`
+	MaxBackoff  *durationpb.Duration `protobuf:"bytes,4,opt,name=max_backoff,json=maxBackoff,proto3" json:"max_backoff,omitempty"`
+	// Empty: TOPIC.GROUP.dead.
+	DeadLetterTopic string `protobuf:"bytes,5,opt,name=dead_letter_topic,json=deadLetterTopic,proto3" json:"dead_letter_topic,omitempty"`
+	// Records with the same key may be locked at the same time.
+	Unordered     bool `protobuf:"varint,6,opt,name=unordered,proto3" json:"unordered,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *QueuePolicy) Reset() {
+	*x = QueuePolicy{}
+	mi := &file_mq_v1_broker_proto_msgTypes[79]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *QueuePolicy) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*QueuePolicy) ProtoMessage() {}
+
+func (x *QueuePolicy) ProtoReflect() protoreflect.Message {
+	mi := &file_mq_v1_broker_proto_msgTypes[79]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use QueuePolicy.ProtoReflect.Descriptor instead.
+func (*QueuePolicy) Descriptor() ([]byte, []int) {
+	return file_mq_v1_broker_proto_rawDescGZIP(), []int{79}
+}
+
+func (x *QueuePolicy) GetLockTimeout() *durationpb.Duration {
+	if x != nil {
+		return x.LockTimeout
+	}
+	return nil
+}
+
+func (x *QueuePolicy) GetMaxAttempts() int32 {
+	if x != nil {
+		return x.MaxAttempts
+	}
+	return 0
+}
+
+func (x *QueuePolicy) GetBackoff() *durationpb.Duration {
+	if x != nil {
+		return x.Backoff
+	}
+	return nil
+}
+
+func (x *QueuePolicy) GetMaxBackoff() *durationpb.Duration {
+	if x != nil {
+		return x.MaxBackoff
+	}
+	return nil
+}
+
+func (x *QueuePolicy) GetDeadLetterTopic() string {
+	if x != nil {
+		return x.DeadLetterTopic
+	}
+	return ""
+}
+
+func (x *QueuePolicy) GetUnordered() bool {
+	if x != nil {
+		return x.Unordered
+	}
+	return false
+}
+
+// Acks acknowledges at most 100000 locked records. Each list has one entry for
+// each record.
+type Acks struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Offsets []int64                `protobuf:"varint,1,rep,packed,name=offsets,proto3" json:"offsets,omitempty"`
+	// The delivery count identifies the lock; 0 matches any lock of the member.
+	Deliveries []int32 `protobuf:"varint,2,rep,packed,name=deliveries,proto3" json:"deliveries,omitempty"`
+	// One byte each: 1 accept, 2 release, 3 reject, 4 renew the lock, 5 return the
+	// record without counting the delivery.
+	Types []byte `protobuf:"bytes,3,opt,name=types,proto3" json:"types,omitempty"`
+	// Nanoseconds until a released record is due; negative for the back-off of the
+	// policy.
+	Delays []int64 `protobuf:"zigzag64,4,rep,packed,name=delays,proto3" json:"delays,omitempty"`
+	// The bytes of each record in reasons.
+	ReasonSizes []uint32 `protobuf:"varint,5,rep,packed,name=reason_sizes,json=reasonSizes,proto3" json:"reason_sizes,omitempty"`
+	// The reasons for releases and rejections in UTF-8, concatenated.
+	Reasons       []byte `protobuf:"bytes,6,opt,name=reasons,proto3" json:"reasons,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Acks) Reset() {
+	*x = Acks{}
+	mi := &file_mq_v1_broker_proto_msgTypes[80]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Acks) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Acks) ProtoMessage() {}
+
+func (x *Acks) ProtoReflect() protoreflect.Message {
+	mi := &file_mq_v1_broker_proto_msgTypes[80]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Acks.ProtoReflect.Descriptor instead.
+func (*Acks) Descriptor() ([]byte, []int) {
+	return file_mq_v1_broker_proto_rawDescGZIP(), []int{80}
+}
+
+func (x *Acks) GetOffsets() []int64 {
+	if x != nil {
+		return x.Offsets
+	}
+	return nil
+}
+
+func (x *Acks) GetDeliveries() []int32 {
+	if x != nil {
+		return x.Deliveries
+	}
+	return nil
+}
+
+func (x *Acks) GetTypes() []byte {
+	if x != nil {
+		return x.Types
+	}
+	return nil
+}
+
+func (x *Acks) GetDelays() []int64 {
+	if x != nil {
+		return x.Delays
+	}
+	return nil
+}
+
+func (x *Acks) GetReasonSizes() []uint32 {
+	if x != nil {
+		return x.ReasonSizes
+	}
+	return nil
+}
+
+func (x *Acks) GetReasons() []byte {
+	if x != nil {
+		return x.Reasons
+	}
+	return nil
+}
+
+// AcquireRequest is a request of a member for one partition.
+type AcquireRequest struct {
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	Queue    *Queue                 `protobuf:"bytes,1,opt,name=queue,proto3" json:"queue,omitempty"`
+	MemberId string                 `protobuf:"bytes,2,opt,name=member_id,json=memberId,proto3" json:"member_id,omitempty"`
+	Policy   *QueuePolicy           `protobuf:"bytes,3,opt,name=policy,proto3" json:"policy,omitempty"`
+	// A group without delivery state begins at its committed offset, if it has one.
+	StartCommitted bool `protobuf:"varint,4,opt,name=start_committed,json=startCommitted,proto3" json:"start_committed,omitempty"`
+	// Otherwise it begins at this time, as in ListOffsets.
+	StartTimestamp int64 `protobuf:"zigzag64,5,opt,name=start_timestamp,json=startTimestamp,proto3" json:"start_timestamp,omitempty"`
+	// Increases with each request of the member. An overtaken request gets
+	// STALE_MEMBER_EPOCH. 0 turns this off.
+	Sequence uint64 `protobuf:"varint,6,opt,name=sequence,proto3" json:"sequence,omitempty"`
+	Acks     *Acks  `protobuf:"bytes,7,opt,name=acks,proto3" json:"acks,omitempty"`
+	// acks names all records that the member holds. Its other locks are released.
+	Complete bool `protobuf:"varint,8,opt,name=complete,proto3" json:"complete,omitempty"`
+	// May be 0.
+	MaxRecords int64 `protobuf:"varint,9,opt,name=max_records,json=maxRecords,proto3" json:"max_records,omitempty"`
+	// The last record may exceed it. The broker may use a lower limit.
+	MaxBytes int64 `protobuf:"varint,10,opt,name=max_bytes,json=maxBytes,proto3" json:"max_bytes,omitempty"`
+	// The member holds a suspect record already.
+	NoSuspect     bool `protobuf:"varint,11,opt,name=no_suspect,json=noSuspect,proto3" json:"no_suspect,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AcquireRequest) Reset() {
+	*x = AcquireRequest{}
+	mi := &file_mq_v1_broker_proto_msgTypes[81]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AcquireRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AcquireRequest) ProtoMessage() {}
+
+func (x *AcquireRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_mq_v1_broker_proto_msgTypes[81]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AcquireRequest.ProtoReflect.Descriptor instead.
+func (*AcquireRequest) Descriptor() ([]byte, []int) {
+	return file_mq_v1_broker_proto_rawDescGZIP(), []int{81}
+}
+
+func (x *AcquireRequest) GetQueue() *Queue {
+	if x != nil {
+		return x.Queue
+	}
+	return nil
+}
+
+func (x *AcquireRequest) GetMemberId() string {
+	if x != nil {
+		return x.MemberId
+	}
+	return ""
+}
+
+func (x *AcquireRequest) GetPolicy() *QueuePolicy {
+	if x != nil {
+		return x.Policy
+	}
+	return nil
+}
+
+func (x *AcquireRequest) GetStartCommitted() bool {
+	if x != nil {
+		return x.StartCommitted
+	}
+	return false
+}
+
+func (x *AcquireRequest) GetStartTimestamp() int64 {
+	if x != nil {
+		return x.StartTimestamp
+	}
+	return 0
+}
+
+func (x *AcquireRequest) GetSequence() uint64 {
+	if x != nil {
+		return x.Sequence
+	}
+	return 0
+}
+
+func (x *AcquireRequest) GetAcks() *Acks {
+	if x != nil {
+		return x.Acks
+	}
+	return nil
+}
+
+func (x *AcquireRequest) GetComplete() bool {
+	if x != nil {
+		return x.Complete
+	}
+	return false
+}
+
+func (x *AcquireRequest) GetMaxRecords() int64 {
+	if x != nil {
+		return x.MaxRecords
+	}
+	return 0
+}
+
+func (x *AcquireRequest) GetMaxBytes() int64 {
+	if x != nil {
+		return x.MaxBytes
+	}
+	return 0
+}
+
+func (x *AcquireRequest) GetNoSuspect() bool {
+	if x != nil {
+		return x.NoSuspect
+	}
+	return false
+}
+
+// AcquireResponse has the records that were locked. offsets, leader_epochs,
+// counts and suspects have one entry for each record of batch.
+type AcquireResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The offsets of acks for which the member does not have the lock.
+	Lost []int64 `protobuf:"varint,1,rep,packed,name=lost,proto3" json:"lost,omitempty"`
+	// An uncompressed record batch, or empty. Its own offsets have no meaning.
+	Batch        []byte  `protobuf:"bytes,2,opt,name=batch,proto3" json:"batch,omitempty"`
+	Offsets      []int64 `protobuf:"varint,3,rep,packed,name=offsets,proto3" json:"offsets,omitempty"`
+	LeaderEpochs []int32 `protobuf:"varint,4,rep,packed,name=leader_epochs,json=leaderEpochs,proto3" json:"leader_epochs,omitempty"`
+	// 1 for the first delivery.
+	Counts []int32 `protobuf:"varint,5,rep,packed,name=counts,proto3" json:"counts,omitempty"`
+	// Marks the last attempt of a record whose previous lock has expired.
+	Suspects []bool `protobuf:"varint,6,rep,packed,name=suspects,proto3" json:"suspects,omitempty"`
+	// An estimate of the records that could be acquired now.
+	Available     int64 `protobuf:"varint,7,opt,name=available,proto3" json:"available,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AcquireResponse) Reset() {
+	*x = AcquireResponse{}
+	mi := &file_mq_v1_broker_proto_msgTypes[82]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AcquireResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AcquireResponse) ProtoMessage() {}
+
+func (x *AcquireResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_mq_v1_broker_proto_msgTypes[82]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AcquireResponse.ProtoReflect.Descriptor instead.
+func (*AcquireResponse) Descriptor() ([]byte, []int) {
+	return file_mq_v1_broker_proto_rawDescGZIP(), []int{82}
+}
+
+func (x *AcquireResponse) GetLost() []int64 {
+	if x != nil {
+		return x.Lost
+	}
+	return nil
+}
+
+func (x *AcquireResponse) GetBatch() []byte {
+	if x != nil {
+		return x.Batch
+	}
+	return nil
+}
+
+func (x *AcquireResponse) GetOffsets() []int64 {
+	if x != nil {
+		return x.Offsets
+	}
+	return nil
+}
+
+func (x *AcquireResponse) GetLeaderEpochs() []int32 {
+	if x != nil {
+		return x.LeaderEpochs
+	}
+	return nil
+}
+
+func (x *AcquireResponse) GetCounts() []int32 {
+	if x != nil {
+		return x.Counts
+	}
+	return nil
+}
+
+func (x *AcquireResponse) GetSuspects() []bool {
+	if x != nil {
+		return x.Suspects
+	}
+	return nil
+}
+
+func (x *AcquireResponse) GetAvailable() int64 {
+	if x != nil {
+		return x.Available
+	}
+	return 0
+}
+
+// AwaitRecordsRequest waits for records of a queue group.
+type AwaitRecordsRequest struct {
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	Group      string                 `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
+	QueueId    uint64                 `protobuf:"varint,2,opt,name=queue_id,json=queueId,proto3" json:"queue_id,omitempty"`
+	Partitions []*PartitionsOfTopic   `protobuf:"bytes,3,rep,name=partitions,proto3" json:"partitions,omitempty"`
+	NoSuspect  bool                   `protobuf:"varint,4,opt,name=no_suspect,json=noSuspect,proto3" json:"no_suspect,omitempty"`
+	// At most a minute.
+	MaxWait       *durationpb.Duration `protobuf:"bytes,5,opt,name=max_wait,json=maxWait,proto3" json:"max_wait,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AwaitRecordsRequest) Reset() {
+	*x = AwaitRecordsRequest{}
+	mi := &file_mq_v1_broker_proto_msgTypes[83]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AwaitRecordsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AwaitRecordsRequest) ProtoMessage() {}
+
+func (x *AwaitRecordsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_mq_v1_broker_proto_msgTypes[83]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AwaitRecordsRequest.ProtoReflect.Descriptor instead.
+func (*AwaitRecordsRequest) Descriptor() ([]byte, []int) {
+	return file_mq_v1_broker_proto_rawDescGZIP(), []int{83}
+}
+
+func (x *AwaitRecordsRequest) GetGroup() string {
+	if x != nil {
+		return x.Group
+	}
+	return ""
+}
+
+func (x *AwaitRecordsRequest) GetQueueId() uint64 {
+	if x != nil {
+		return x.QueueId
+	}
+	return 0
+}
+
+func (x *AwaitRecordsRequest) GetPartitions() []*PartitionsOfTopic {
+	if x != nil {
+		return x.Partitions
+	}
+	return nil
+}
+
+func (x *AwaitRecordsRequest) GetNoSuspect() bool {
+	if x != nil {
+		return x.NoSuspect
+	}
+	return false
+}
+
+func (x *AwaitRecordsRequest) GetMaxWait() *durationpb.Duration {
+	if x != nil {
+		return x.MaxWait
+	}
+	return nil
+}
+
+// AwaitRecordsResponse has the partitions for which the member should call
+// Acquire. It is empty after max_wait.
+type AwaitRecordsResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Partitions    []*AvailableRecords    `protobuf:"bytes,1,rep,name=partitions,proto3" json:"partitions,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AwaitRecordsResponse) Reset() {
+	*x = AwaitRecordsResponse{}
+	mi := &file_mq_v1_broker_proto_msgTypes[84]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AwaitRecordsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AwaitRecordsResponse) ProtoMessage() {}
+
+func (x *AwaitRecordsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_mq_v1_broker_proto_msgTypes[84]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AwaitRecordsResponse.ProtoReflect.Descriptor instead.
+func (*AwaitRecordsResponse) Descriptor() ([]byte, []int) {
+	return file_mq_v1_broker_proto_rawDescGZIP(), []int{84}
+}
+
+func (x *AwaitRecordsResponse) GetPartitions() []*AvailableRecords {
+	if x != nil {
+		return x.Partitions
+	}
+	return nil
+}
+
+// AvailableRecords estimates how many records a member could acquire.
+type AvailableRecords struct {
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	TopicPartition *TopicPartition        `protobuf:"bytes,1,opt,name=topic_partition,json=topicPartition,proto3" json:"topic_partition,omitempty"`
+	Available      int64                  `protobuf:"varint,2,opt,name=available,proto3" json:"available,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *AvailableRecords) Reset() {
+	*x = AvailableRecords{}
+	mi := &file_mq_v1_broker_proto_msgTypes[85]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AvailableRecords) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AvailableRecords) ProtoMessage() {}
+
+func (x *AvailableRecords) ProtoReflect() protoreflect.Message {
+	mi := &file_mq_v1_broker_proto_msgTypes[85]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AvailableRecords.ProtoReflect.Descriptor instead.
+func (*AvailableRecords) Descriptor() ([]byte, []int) {
+	return file_mq_v1_broker_proto_rawDescGZIP(), []int{85}
+}
+
+func (x *AvailableRecords) GetTopicPartition() *TopicPartition {
+	if x != nil {
+		return x.TopicPartition
+	}
+	return nil
+}
+
+func (x *AvailableRecords) GetAvailable() int64 {
+	if x != nil {
+		return x.Available
+	}
+	return 0
+}
+
+// DescribeQueueRequest requests the state of a queue group in a partition.
+type DescribeQueueRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Queue *Queue                 `protobuf:"bytes,1,opt,name=queue,proto3" json:"queue,omitempty"`
+	// Limits the listed records of each state; at most 4096.
+	MaxRecords    int64 `protobuf:"varint,2,opt,name=max_records,json=maxRecords,proto3" json:"max_records,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DescribeQueueRequest) Reset() {
+	*x = DescribeQueueRequest{}
+	mi := &file_mq_v1_broker_proto_msgTypes[86]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DescribeQueueRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DescribeQueueRequest) ProtoMessage() {}
+
+func (x *DescribeQueueRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_mq_v1_broker_proto_msgTypes[86]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DescribeQueueRequest.ProtoReflect.Descriptor instead.
+func (*DescribeQueueRequest) Descriptor() ([]byte, []int) {
+	return file_mq_v1_broker_proto_rawDescGZIP(), []int{86}
+}
+
+func (x *DescribeQueueRequest) GetQueue() *Queue {
+	if x != nil {
+		return x.Queue
+	}
+	return nil
+}
+
+func (x *DescribeQueueRequest) GetMaxRecords() int64 {
+	if x != nil {
+		return x.MaxRecords
+	}
+	return 0
+}
+
+// DescribeQueueResponse is the state of a queue group in a partition.
+type DescribeQueueResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The unfinished records by state.
+	Due      int64 `protobuf:"varint,1,opt,name=due,proto3" json:"due,omitempty"`
+	Waiting  int64 `protobuf:"varint,2,opt,name=waiting,proto3" json:"waiting,omitempty"`
+	Locked   int64 `protobuf:"varint,3,opt,name=locked,proto3" json:"locked,omitempty"`
+	Blocked  int64 `protobuf:"varint,4,opt,name=blocked,proto3" json:"blocked,omitempty"`
+	Rejected int64 `protobuf:"varint,5,opt,name=rejected,proto3" json:"rejected,omitempty"`
+	// Of the first waiting record, ms since 1970; 0 if there is none.
+	NextDue int64 `protobuf:"varint,6,opt,name=next_due,json=nextDue,proto3" json:"next_due,omitempty"`
+	// An offset; the high watermark if all records are finished.
+	FirstUnfinished int64 `protobuf:"varint,7,opt,name=first_unfinished,json=firstUnfinished,proto3" json:"first_unfinished,omitempty"`
+	// Totals since the group began to read the partition.
+	Accepted    int64 `protobuf:"varint,8,opt,name=accepted,proto3" json:"accepted,omitempty"`
+	DeadLetters int64 `protobuf:"varint,9,opt,name=dead_letters,json=deadLetters,proto3" json:"dead_letters,omitempty"`
+	// By retention or a trim, before they were finished.
+	Deleted         int64           `protobuf:"varint,10,opt,name=deleted,proto3" json:"deleted,omitempty"`
+	DeadLetterTopic string          `protobuf:"bytes,11,opt,name=dead_letter_topic,json=deadLetterTopic,proto3" json:"dead_letter_topic,omitempty"`
+	Records         []*QueuedRecord `protobuf:"bytes,12,rep,name=records,proto3" json:"records,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
+}
+
+func (x *DescribeQueueResponse) Reset() {
+	*x = DescribeQueueResponse{}
+	mi := &file_mq_v1_broker_proto_msgTypes[87]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DescribeQueueResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DescribeQueueResponse) ProtoMessage() {}
+
+func (x *DescribeQueueResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_mq_v1_broker_proto_msgTypes[87]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DescribeQueueResponse.ProtoReflect.Descriptor instead.
+func (*DescribeQueueResponse) Descriptor() ([]byte, []int) {
+	return file_mq_v1_broker_proto_rawDescGZIP(), []int{87}
+}
+
+func (x *DescribeQueueResponse) GetDue() int64 {
+	if x != nil {
+		return x.Due
+	}
+	return 0
+}
+
+func (x *DescribeQueueResponse) GetWaiting() int64 {
+	if x != nil {
+		return x.Waiting
+	}
+	return 0
+}
+
+func (x *DescribeQueueResponse) GetLocked() int64 {
+	if x != nil {
+		return x.Locked
+	}
+	return 0
+}
+
+func (x *DescribeQueueResponse) GetBlocked() int64 {
+	if x != nil {
+		return x.Blocked
+	}
+	return 0
+}
+
+func (x *DescribeQueueResponse) GetRejected() int64 {
+	if x != nil {
+		return x.Rejected
+	}
+	return 0
+}
+
+func (x *DescribeQueueResponse) GetNextDue() int64 {
+	if x != nil {
+		return x.NextDue
+	}
+	return 0
+}
+
+func (x *DescribeQueueResponse) GetFirstUnfinished() int64 {
+	if x != nil {
+		return x.FirstUnfinished
+	}
+	return 0
+}
+
+func (x *DescribeQueueResponse) GetAccepted() int64 {
+	if x != nil {
+		return x.Accepted
+	}
+	return 0
+}
+
+func (x *DescribeQueueResponse) GetDeadLetters() int64 {
+	if x != nil {
+		return x.DeadLetters
+	}
+	return 0
+}
+
+func (x *DescribeQueueResponse) GetDeleted() int64 {
+	if x != nil {
+		return x.Deleted
+	}
+	return 0
+}
+
+func (x *DescribeQueueResponse) GetDeadLetterTopic() string {
+	if x != nil {
+		return x.DeadLetterTopic
+	}
+	return ""
+}
+
+func (x *DescribeQueueResponse) GetRecords() []*QueuedRecord {
+	if x != nil {
+		return x.Records
+	}
+	return nil
+}
+
+// QueuedRecord is an unfinished record.
+type QueuedRecord struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Offset int64                  `protobuf:"varint,1,opt,name=offset,proto3" json:"offset,omitempty"`
+	// "due", "waiting", "locked", "blocked" or "rejected".
+	State      string `protobuf:"bytes,2,opt,name=state,proto3" json:"state,omitempty"`
+	Deliveries int32  `protobuf:"varint,3,opt,name=deliveries,proto3" json:"deliveries,omitempty"`
+	// Of a waiting record, ms since 1970.
+	Due int64 `protobuf:"varint,4,opt,name=due,proto3" json:"due,omitempty"`
+	// Of a locked record.
+	MemberId string `protobuf:"bytes,5,opt,name=member_id,json=memberId,proto3" json:"member_id,omitempty"`
+	// Why the last attempt has failed.
+	Reason        string `protobuf:"bytes,6,opt,name=reason,proto3" json:"reason,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *QueuedRecord) Reset() {
+	*x = QueuedRecord{}
+	mi := &file_mq_v1_broker_proto_msgTypes[88]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *QueuedRecord) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*QueuedRecord) ProtoMessage() {}
+
+func (x *QueuedRecord) ProtoReflect() protoreflect.Message {
+	mi := &file_mq_v1_broker_proto_msgTypes[88]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use QueuedRecord.ProtoReflect.Descriptor instead.
+func (*QueuedRecord) Descriptor() ([]byte, []int) {
+	return file_mq_v1_broker_proto_rawDescGZIP(), []int{88}
+}
+
+func (x *QueuedRecord) GetOffset() int64 {
+	if x != nil {
+		return x.Offset
+	}
+	return 0
+}
+
+func (x *QueuedRecord) GetState() string {
+	if x != nil {
+		return x.State
+	}
+	return ""
+}
+
+func (x *QueuedRecord) GetDeliveries() int32 {
+	if x != nil {
+		return x.Deliveries
+	}
+	return 0
+}
+
+func (x *QueuedRecord) GetDue() int64 {
+	if x != nil {
+		return x.Due
+	}
+	return 0
+}
+
+func (x *QueuedRecord) GetMemberId() string {
+	if x != nil {
+		return x.MemberId
+	}
+	return ""
+}
+
+func (x *QueuedRecord) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+// AlterQueueRequest changes unfinished records, also locked ones.
+type AlterQueueRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Queue *Queue                 `protobuf:"bytes,1,opt,name=queue,proto3" json:"queue,omitempty"`
+	// 1 skips records, 2 makes them due now, 3 rejects them.
+	Type int32 `protobuf:"varint,2,opt,name=type,proto3" json:"type,omitempty"`
+	// At most 4096. None means all records that wait for a retry.
+	Offsets []int64 `protobuf:"varint,3,rep,packed,name=offsets,proto3" json:"offsets,omitempty"`
+	// Of a rejection.
+	Reason        string `protobuf:"bytes,4,opt,name=reason,proto3" json:"reason,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AlterQueueRequest) Reset() {
+	*x = AlterQueueRequest{}
+	mi := &file_mq_v1_broker_proto_msgTypes[89]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AlterQueueRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AlterQueueRequest) ProtoMessage() {}
+
+func (x *AlterQueueRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_mq_v1_broker_proto_msgTypes[89]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AlterQueueRequest.ProtoReflect.Descriptor instead.
+func (*AlterQueueRequest) Descriptor() ([]byte, []int) {
+	return file_mq_v1_broker_proto_rawDescGZIP(), []int{89}
+}
+
+func (x *AlterQueueRequest) GetQueue() *Queue {
+	if x != nil {
+		return x.Queue
+	}
+	return nil
+}
+
+func (x *AlterQueueRequest) GetType() int32 {
+	if x != nil {
+		return x.Type
+	}
+	return 0
+}
+
+func (x *AlterQueueRequest) GetOffsets() []int64 {
+	if x != nil {
+		return x.Offsets
+	}
+	return nil
+}
+
+func (x *AlterQueueRequest) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+// AlterQueueResponse has the number of records that were changed.
+type AlterQueueResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Changed       int64                  `protobuf:"varint,1,opt,name=changed,proto3" json:"changed,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AlterQueueResponse) Reset() {
+	*x = AlterQueueResponse{}
+	mi := &file_mq_v1_broker_proto_msgTypes[90]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AlterQueueResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AlterQueueResponse) ProtoMessage() {}
+
+func (x *AlterQueueResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_mq_v1_broker_proto_msgTypes[90]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AlterQueueResponse.ProtoReflect.Descriptor instead.
+func (*AlterQueueResponse) Descriptor() ([]byte, []int) {
+	return file_mq_v1_broker_proto_rawDescGZIP(), []int{90}
+}
+
+func (x *AlterQueueResponse) GetChanged() int64 {
+	if x != nil {
+		return x.Changed
+	}
+	return 0
+}
+
 var File_mq_v1_broker_proto protoreflect.FileDescriptor
 
 const file_mq_v1_broker_proto_rawDesc = "" +
@@ -5367,13 +6455,14 @@ const file_mq_v1_broker_proto_rawDesc = "" +
 	"\btopic_id\x18\x02 \x01(\fR\atopicId\x12\x1e\n" +
 	"\n" +
 	"partitions\x18\x03 \x03(\x05R\n" +
-	"partitions\"\xed\x01\n" +
+	"partitions\"\x83\x02\n" +
 	"\x11GroupSubscription\x12\x16\n" +
 	"\x06topics\x18\x01 \x03(\tR\x06topics\x12\x18\n" +
 	"\apattern\x18\x02 \x01(\tR\apattern\x12\x1a\n" +
 	"\bassignor\x18\x03 \x01(\tR\bassignor\x12B\n" +
 	"\x0fsession_timeout\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x0esessionTimeout\x12F\n" +
-	"\x11rebalance_timeout\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\x10rebalanceTimeout\"\xcf\x02\n" +
+	"\x11rebalance_timeout\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\x10rebalanceTimeout\x12\x14\n" +
+	"\x05queue\x18\x06 \x01(\bR\x05queue\"\xcf\x02\n" +
 	"\x15GroupHeartbeatRequest\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x12\x1b\n" +
 	"\tmember_id\x18\x02 \x01(\tR\bmemberId\x12!\n" +
@@ -5383,16 +6472,17 @@ const file_mq_v1_broker_proto_rawDesc = "" +
 	"\tclient_id\x18\x05 \x01(\tR\bclientId\x12<\n" +
 	"\fsubscription\x18\x06 \x01(\v2\x18.mq.v1.GroupSubscriptionR\fsubscription\x12.\n" +
 	"\x05owned\x18\a \x03(\v2\x18.mq.v1.PartitionsOfTopicR\x05owned\x124\n" +
-	"\bmax_wait\x18\b \x01(\v2\x19.google.protobuf.DurationR\amaxWait\"\xac\x01\n" +
+	"\bmax_wait\x18\b \x01(\v2\x19.google.protobuf.DurationR\amaxWait\"\xc7\x01\n" +
 	"\x16GroupHeartbeatResponse\x12!\n" +
 	"\fmember_epoch\x18\x01 \x01(\x05R\vmemberEpoch\x125\n" +
 	"\binterval\x18\x02 \x01(\v2\x19.google.protobuf.DurationR\binterval\x128\n" +
 	"\n" +
 	"assignment\x18\x03 \x03(\v2\x18.mq.v1.PartitionsOfTopicR\n" +
-	"assignment\"P\n" +
+	"assignment\x12\x19\n" +
+	"\bqueue_id\x18\x04 \x01(\x04R\aqueueId\"P\n" +
 	"\x14DescribeGroupRequest\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x12\"\n" +
-	"\flinearizable\x18\x02 \x01(\bR\flinearizable\"\xa9\x02\n" +
+	"\flinearizable\x18\x02 \x01(\bR\flinearizable\"\xe7\x02\n" +
 	"\x15DescribeGroupResponse\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\x12\x14\n" +
 	"\x05state\x18\x02 \x01(\tR\x05state\x12 \n" +
@@ -5402,7 +6492,10 @@ const file_mq_v1_broker_proto_rawDesc = "" +
 	"\bassignor\x18\x06 \x01(\tR\bassignor\x12,\n" +
 	"\amembers\x18\a \x03(\v2\x12.mq.v1.GroupMemberR\amembers\x12\x12\n" +
 	"\x04type\x18\b \x01(\tR\x04type\x12#\n" +
-	"\rprotocol_type\x18\t \x01(\tR\fprotocolType\"\x9d\x04\n" +
+	"\rprotocol_type\x18\t \x01(\tR\fprotocolType\x12\x19\n" +
+	"\bqueue_id\x18\n" +
+	" \x01(\x04R\aqueueId\x12!\n" +
+	"\fqueue_topics\x18\v \x03(\tR\vqueueTopics\"\x9d\x04\n" +
 	"\vGroupMember\x12\x1b\n" +
 	"\tmember_id\x18\x01 \x01(\tR\bmemberId\x12\x1f\n" +
 	"\vinstance_id\x18\x02 \x01(\tR\n" +
@@ -5492,7 +6585,101 @@ const file_mq_v1_broker_proto_rawDesc = "" +
 	"\tlog_start\x18\x04 \x01(\x03R\blogStart\x12%\n" +
 	"\x0ehigh_watermark\x18\x05 \x01(\x03R\rhighWatermark\x12\x1c\n" +
 	"\n" +
-	"not_in_log\x18\x06 \x01(\bR\bnotInLog2\xdf\f\n" +
+	"not_in_log\x18\x06 \x01(\bR\bnotInLog\"x\n" +
+	"\x05Queue\x12>\n" +
+	"\x0ftopic_partition\x18\x01 \x01(\v2\x15.mq.v1.TopicPartitionR\x0etopicPartition\x12\x14\n" +
+	"\x05group\x18\x02 \x01(\tR\x05group\x12\x19\n" +
+	"\bqueue_id\x18\x03 \x01(\x04R\aqueueId\"\xa9\x02\n" +
+	"\vQueuePolicy\x12<\n" +
+	"\flock_timeout\x18\x01 \x01(\v2\x19.google.protobuf.DurationR\vlockTimeout\x12!\n" +
+	"\fmax_attempts\x18\x02 \x01(\x05R\vmaxAttempts\x123\n" +
+	"\abackoff\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\abackoff\x12:\n" +
+	"\vmax_backoff\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\n" +
+	"maxBackoff\x12*\n" +
+	"\x11dead_letter_topic\x18\x05 \x01(\tR\x0fdeadLetterTopic\x12\x1c\n" +
+	"\tunordered\x18\x06 \x01(\bR\tunordered\"\xab\x01\n" +
+	"\x04Acks\x12\x18\n" +
+	"\aoffsets\x18\x01 \x03(\x03R\aoffsets\x12\x1e\n" +
+	"\n" +
+	"deliveries\x18\x02 \x03(\x05R\n" +
+	"deliveries\x12\x14\n" +
+	"\x05types\x18\x03 \x01(\fR\x05types\x12\x16\n" +
+	"\x06delays\x18\x04 \x03(\x12R\x06delays\x12!\n" +
+	"\freason_sizes\x18\x05 \x03(\rR\vreasonSizes\x12\x18\n" +
+	"\areasons\x18\x06 \x01(\fR\areasons\"\x85\x03\n" +
+	"\x0eAcquireRequest\x12\"\n" +
+	"\x05queue\x18\x01 \x01(\v2\f.mq.v1.QueueR\x05queue\x12\x1b\n" +
+	"\tmember_id\x18\x02 \x01(\tR\bmemberId\x12*\n" +
+	"\x06policy\x18\x03 \x01(\v2\x12.mq.v1.QueuePolicyR\x06policy\x12'\n" +
+	"\x0fstart_committed\x18\x04 \x01(\bR\x0estartCommitted\x12'\n" +
+	"\x0fstart_timestamp\x18\x05 \x01(\x12R\x0estartTimestamp\x12\x1a\n" +
+	"\bsequence\x18\x06 \x01(\x04R\bsequence\x12\x1f\n" +
+	"\x04acks\x18\a \x01(\v2\v.mq.v1.AcksR\x04acks\x12\x1a\n" +
+	"\bcomplete\x18\b \x01(\bR\bcomplete\x12\x1f\n" +
+	"\vmax_records\x18\t \x01(\x03R\n" +
+	"maxRecords\x12\x1b\n" +
+	"\tmax_bytes\x18\n" +
+	" \x01(\x03R\bmaxBytes\x12\x1d\n" +
+	"\n" +
+	"no_suspect\x18\v \x01(\bR\tnoSuspect\"\xcc\x01\n" +
+	"\x0fAcquireResponse\x12\x12\n" +
+	"\x04lost\x18\x01 \x03(\x03R\x04lost\x12\x14\n" +
+	"\x05batch\x18\x02 \x01(\fR\x05batch\x12\x18\n" +
+	"\aoffsets\x18\x03 \x03(\x03R\aoffsets\x12#\n" +
+	"\rleader_epochs\x18\x04 \x03(\x05R\fleaderEpochs\x12\x16\n" +
+	"\x06counts\x18\x05 \x03(\x05R\x06counts\x12\x1a\n" +
+	"\bsuspects\x18\x06 \x03(\bR\bsuspects\x12\x1c\n" +
+	"\tavailable\x18\a \x01(\x03R\tavailable\"\xd5\x01\n" +
+	"\x13AwaitRecordsRequest\x12\x14\n" +
+	"\x05group\x18\x01 \x01(\tR\x05group\x12\x19\n" +
+	"\bqueue_id\x18\x02 \x01(\x04R\aqueueId\x128\n" +
+	"\n" +
+	"partitions\x18\x03 \x03(\v2\x18.mq.v1.PartitionsOfTopicR\n" +
+	"partitions\x12\x1d\n" +
+	"\n" +
+	"no_suspect\x18\x04 \x01(\bR\tnoSuspect\x124\n" +
+	"\bmax_wait\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\amaxWait\"O\n" +
+	"\x14AwaitRecordsResponse\x127\n" +
+	"\n" +
+	"partitions\x18\x01 \x03(\v2\x17.mq.v1.AvailableRecordsR\n" +
+	"partitions\"p\n" +
+	"\x10AvailableRecords\x12>\n" +
+	"\x0ftopic_partition\x18\x01 \x01(\v2\x15.mq.v1.TopicPartitionR\x0etopicPartition\x12\x1c\n" +
+	"\tavailable\x18\x02 \x01(\x03R\tavailable\"[\n" +
+	"\x14DescribeQueueRequest\x12\"\n" +
+	"\x05queue\x18\x01 \x01(\v2\f.mq.v1.QueueR\x05queue\x12\x1f\n" +
+	"\vmax_records\x18\x02 \x01(\x03R\n" +
+	"maxRecords\"\x8b\x03\n" +
+	"\x15DescribeQueueResponse\x12\x10\n" +
+	"\x03due\x18\x01 \x01(\x03R\x03due\x12\x18\n" +
+	"\awaiting\x18\x02 \x01(\x03R\awaiting\x12\x16\n" +
+	"\x06locked\x18\x03 \x01(\x03R\x06locked\x12\x18\n" +
+	"\ablocked\x18\x04 \x01(\x03R\ablocked\x12\x1a\n" +
+	"\brejected\x18\x05 \x01(\x03R\brejected\x12\x19\n" +
+	"\bnext_due\x18\x06 \x01(\x03R\anextDue\x12)\n" +
+	"\x10first_unfinished\x18\a \x01(\x03R\x0ffirstUnfinished\x12\x1a\n" +
+	"\baccepted\x18\b \x01(\x03R\baccepted\x12!\n" +
+	"\fdead_letters\x18\t \x01(\x03R\vdeadLetters\x12\x18\n" +
+	"\adeleted\x18\n" +
+	" \x01(\x03R\adeleted\x12*\n" +
+	"\x11dead_letter_topic\x18\v \x01(\tR\x0fdeadLetterTopic\x12-\n" +
+	"\arecords\x18\f \x03(\v2\x13.mq.v1.QueuedRecordR\arecords\"\xa3\x01\n" +
+	"\fQueuedRecord\x12\x16\n" +
+	"\x06offset\x18\x01 \x01(\x03R\x06offset\x12\x14\n" +
+	"\x05state\x18\x02 \x01(\tR\x05state\x12\x1e\n" +
+	"\n" +
+	"deliveries\x18\x03 \x01(\x05R\n" +
+	"deliveries\x12\x10\n" +
+	"\x03due\x18\x04 \x01(\x03R\x03due\x12\x1b\n" +
+	"\tmember_id\x18\x05 \x01(\tR\bmemberId\x12\x16\n" +
+	"\x06reason\x18\x06 \x01(\tR\x06reason\"}\n" +
+	"\x11AlterQueueRequest\x12\"\n" +
+	"\x05queue\x18\x01 \x01(\v2\f.mq.v1.QueueR\x05queue\x12\x12\n" +
+	"\x04type\x18\x02 \x01(\x05R\x04type\x12\x18\n" +
+	"\aoffsets\x18\x03 \x03(\x03R\aoffsets\x12\x16\n" +
+	"\x06reason\x18\x04 \x01(\tR\x06reason\".\n" +
+	"\x12AlterQueueResponse\x12\x18\n" +
+	"\achanged\x18\x01 \x01(\x03R\achanged2\xf1\x0e\n" +
 	"\x06Broker\x12;\n" +
 	"\bMetadata\x12\x16.mq.v1.MetadataRequest\x1a\x17.mq.v1.MetadataResponse\x12<\n" +
 	"\aProduce\x12\x15.mq.v1.ProduceRequest\x1a\x16.mq.v1.ProduceResponse(\x010\x01\x122\n" +
@@ -5518,7 +6705,12 @@ const file_mq_v1_broker_proto_rawDesc = "" +
 	"\n" +
 	"AlterTopic\x12\x18.mq.v1.AlterTopicRequest\x1a\x19.mq.v1.AlterTopicResponse\x12J\n" +
 	"\rAddPartitions\x12\x1b.mq.v1.AddPartitionsRequest\x1a\x1c.mq.v1.AddPartitionsResponse\x12>\n" +
-	"\tTrimTopic\x12\x17.mq.v1.TrimTopicRequest\x1a\x18.mq.v1.TrimTopicResponseB3Z1github.com/raftmq/mq/transport/internal/mqpb;mqpbb\x06proto3"
+	"\tTrimTopic\x12\x17.mq.v1.TrimTopicRequest\x1a\x18.mq.v1.TrimTopicResponse\x128\n" +
+	"\aAcquire\x12\x15.mq.v1.AcquireRequest\x1a\x16.mq.v1.AcquireResponse\x12G\n" +
+	"\fAwaitRecords\x12\x1a.mq.v1.AwaitRecordsRequest\x1a\x1b.mq.v1.AwaitRecordsResponse\x12J\n" +
+	"\rDescribeQueue\x12\x1b.mq.v1.DescribeQueueRequest\x1a\x1c.mq.v1.DescribeQueueResponse\x12A\n" +
+	"\n" +
+	"AlterQueue\x12\x18.mq.v1.AlterQueueRequest\x1a\x19.mq.v1.AlterQueueResponseB3Z1github.com/raftmq/mq/transport/internal/mqpb;mqpbb\x06proto3"
 
 var (
 	file_mq_v1_broker_proto_rawDescOnce sync.Once
@@ -5532,7 +6724,7 @@ func file_mq_v1_broker_proto_rawDescGZIP() []byte {
 	return file_mq_v1_broker_proto_rawDescData
 }
 
-var file_mq_v1_broker_proto_msgTypes = make([]protoimpl.MessageInfo, 81)
+var file_mq_v1_broker_proto_msgTypes = make([]protoimpl.MessageInfo, 94)
 var file_mq_v1_broker_proto_goTypes = []any{
 	(*TopicNames)(nil),              // 0: mq.v1.TopicNames
 	(*MetadataRequest)(nil),         // 1: mq.v1.MetadataRequest
@@ -5612,23 +6804,36 @@ var file_mq_v1_broker_proto_goTypes = []any{
 	(*TopicPartition)(nil),          // 75: mq.v1.TopicPartition
 	(*Error)(nil),                   // 76: mq.v1.Error
 	(*ErrorFacts)(nil),              // 77: mq.v1.ErrorFacts
-	nil,                             // 78: mq.v1.TopicInfo.ConfigsEntry
-	nil,                             // 79: mq.v1.CreateTopicRequest.ConfigsEntry
-	nil,                             // 80: mq.v1.AlterTopicRequest.SetEntry
-	(*durationpb.Duration)(nil),     // 81: google.protobuf.Duration
+	(*Queue)(nil),                   // 78: mq.v1.Queue
+	(*QueuePolicy)(nil),             // 79: mq.v1.QueuePolicy
+	(*Acks)(nil),                    // 80: mq.v1.Acks
+	(*AcquireRequest)(nil),          // 81: mq.v1.AcquireRequest
+	(*AcquireResponse)(nil),         // 82: mq.v1.AcquireResponse
+	(*AwaitRecordsRequest)(nil),     // 83: mq.v1.AwaitRecordsRequest
+	(*AwaitRecordsResponse)(nil),    // 84: mq.v1.AwaitRecordsResponse
+	(*AvailableRecords)(nil),        // 85: mq.v1.AvailableRecords
+	(*DescribeQueueRequest)(nil),    // 86: mq.v1.DescribeQueueRequest
+	(*DescribeQueueResponse)(nil),   // 87: mq.v1.DescribeQueueResponse
+	(*QueuedRecord)(nil),            // 88: mq.v1.QueuedRecord
+	(*AlterQueueRequest)(nil),       // 89: mq.v1.AlterQueueRequest
+	(*AlterQueueResponse)(nil),      // 90: mq.v1.AlterQueueResponse
+	nil,                             // 91: mq.v1.TopicInfo.ConfigsEntry
+	nil,                             // 92: mq.v1.CreateTopicRequest.ConfigsEntry
+	nil,                             // 93: mq.v1.AlterTopicRequest.SetEntry
+	(*durationpb.Duration)(nil),     // 94: google.protobuf.Duration
 }
 var file_mq_v1_broker_proto_depIdxs = []int32{
 	0,   // 0: mq.v1.MetadataRequest.topics:type_name -> mq.v1.TopicNames
 	3,   // 1: mq.v1.MetadataResponse.brokers:type_name -> mq.v1.BrokerInfo
 	4,   // 2: mq.v1.MetadataResponse.topics:type_name -> mq.v1.TopicInfo
 	6,   // 3: mq.v1.TopicInfo.partitions:type_name -> mq.v1.PartitionInfo
-	78,  // 4: mq.v1.TopicInfo.configs:type_name -> mq.v1.TopicInfo.ConfigsEntry
+	91,  // 4: mq.v1.TopicInfo.configs:type_name -> mq.v1.TopicInfo.ConfigsEntry
 	76,  // 5: mq.v1.TopicInfo.error:type_name -> mq.v1.Error
 	5,   // 6: mq.v1.TopicInfo.settings:type_name -> mq.v1.TopicSettings
 	76,  // 7: mq.v1.PartitionInfo.error:type_name -> mq.v1.Error
-	79,  // 8: mq.v1.CreateTopicRequest.configs:type_name -> mq.v1.CreateTopicRequest.ConfigsEntry
+	92,  // 8: mq.v1.CreateTopicRequest.configs:type_name -> mq.v1.CreateTopicRequest.ConfigsEntry
 	4,   // 9: mq.v1.CreateTopicResponse.topic:type_name -> mq.v1.TopicInfo
-	80,  // 10: mq.v1.AlterTopicRequest.set:type_name -> mq.v1.AlterTopicRequest.SetEntry
+	93,  // 10: mq.v1.AlterTopicRequest.set:type_name -> mq.v1.AlterTopicRequest.SetEntry
 	4,   // 11: mq.v1.AlterTopicResponse.topic:type_name -> mq.v1.TopicInfo
 	4,   // 12: mq.v1.AddPartitionsResponse.topic:type_name -> mq.v1.TopicInfo
 	16,  // 13: mq.v1.TrimTopicRequest.partitions:type_name -> mq.v1.TrimPartition
@@ -5636,7 +6841,7 @@ var file_mq_v1_broker_proto_depIdxs = []int32{
 	18,  // 15: mq.v1.TrimTopicResponse.partitions:type_name -> mq.v1.TrimResult
 	75,  // 16: mq.v1.TrimResult.topic_partition:type_name -> mq.v1.TopicPartition
 	76,  // 17: mq.v1.TrimResult.error:type_name -> mq.v1.Error
-	81,  // 18: mq.v1.ProduceRequest.timeout:type_name -> google.protobuf.Duration
+	94,  // 18: mq.v1.ProduceRequest.timeout:type_name -> google.protobuf.Duration
 	20,  // 19: mq.v1.ProduceRequest.partitions:type_name -> mq.v1.ProducePartition
 	75,  // 20: mq.v1.ProducePartition.topic_partition:type_name -> mq.v1.TopicPartition
 	76,  // 21: mq.v1.ProduceResponse.error:type_name -> mq.v1.Error
@@ -5644,7 +6849,7 @@ var file_mq_v1_broker_proto_depIdxs = []int32{
 	75,  // 23: mq.v1.ProduceResult.topic_partition:type_name -> mq.v1.TopicPartition
 	76,  // 24: mq.v1.ProduceResult.error:type_name -> mq.v1.Error
 	23,  // 25: mq.v1.ProduceResult.duplicates:type_name -> mq.v1.Duplicate
-	81,  // 26: mq.v1.FetchRequest.max_wait:type_name -> google.protobuf.Duration
+	94,  // 26: mq.v1.FetchRequest.max_wait:type_name -> google.protobuf.Duration
 	27,  // 27: mq.v1.FetchRequest.partitions:type_name -> mq.v1.FetchPartition
 	75,  // 28: mq.v1.FetchPartition.topic_partition:type_name -> mq.v1.TopicPartition
 	28,  // 29: mq.v1.FetchPartition.read:type_name -> mq.v1.BatchEnd
@@ -5679,20 +6884,20 @@ var file_mq_v1_broker_proto_depIdxs = []int32{
 	76,  // 58: mq.v1.CommittedOffset.error:type_name -> mq.v1.Error
 	75,  // 59: mq.v1.DeleteOffsetsRequest.partitions:type_name -> mq.v1.TopicPartition
 	47,  // 60: mq.v1.DeleteOffsetsResponse.results:type_name -> mq.v1.CommitResult
-	81,  // 61: mq.v1.GroupSubscription.session_timeout:type_name -> google.protobuf.Duration
-	81,  // 62: mq.v1.GroupSubscription.rebalance_timeout:type_name -> google.protobuf.Duration
+	94,  // 61: mq.v1.GroupSubscription.session_timeout:type_name -> google.protobuf.Duration
+	94,  // 62: mq.v1.GroupSubscription.rebalance_timeout:type_name -> google.protobuf.Duration
 	55,  // 63: mq.v1.GroupHeartbeatRequest.subscription:type_name -> mq.v1.GroupSubscription
 	54,  // 64: mq.v1.GroupHeartbeatRequest.owned:type_name -> mq.v1.PartitionsOfTopic
-	81,  // 65: mq.v1.GroupHeartbeatRequest.max_wait:type_name -> google.protobuf.Duration
-	81,  // 66: mq.v1.GroupHeartbeatResponse.interval:type_name -> google.protobuf.Duration
+	94,  // 65: mq.v1.GroupHeartbeatRequest.max_wait:type_name -> google.protobuf.Duration
+	94,  // 66: mq.v1.GroupHeartbeatResponse.interval:type_name -> google.protobuf.Duration
 	54,  // 67: mq.v1.GroupHeartbeatResponse.assignment:type_name -> mq.v1.PartitionsOfTopic
 	60,  // 68: mq.v1.DescribeGroupResponse.members:type_name -> mq.v1.GroupMember
 	55,  // 69: mq.v1.GroupMember.subscription:type_name -> mq.v1.GroupSubscription
 	54,  // 70: mq.v1.GroupMember.assigned:type_name -> mq.v1.PartitionsOfTopic
 	54,  // 71: mq.v1.GroupMember.target:type_name -> mq.v1.PartitionsOfTopic
 	54,  // 72: mq.v1.GroupMember.revoking:type_name -> mq.v1.PartitionsOfTopic
-	81,  // 73: mq.v1.GroupMember.heard:type_name -> google.protobuf.Duration
-	81,  // 74: mq.v1.GroupMember.expires:type_name -> google.protobuf.Duration
+	94,  // 73: mq.v1.GroupMember.heard:type_name -> google.protobuf.Duration
+	94,  // 74: mq.v1.GroupMember.expires:type_name -> google.protobuf.Duration
 	65,  // 75: mq.v1.ListGroupsResponse.groups:type_name -> mq.v1.GroupInfo
 	68,  // 76: mq.v1.DescribeClusterResponse.brokers:type_name -> mq.v1.BrokerState
 	3,   // 77: mq.v1.BrokerState.broker:type_name -> mq.v1.BrokerInfo
@@ -5700,57 +6905,79 @@ var file_mq_v1_broker_proto_depIdxs = []int32{
 	75,  // 79: mq.v1.TransferLeaderRequest.topic_partition:type_name -> mq.v1.TopicPartition
 	75,  // 80: mq.v1.MoveReplicaRequest.topic_partition:type_name -> mq.v1.TopicPartition
 	77,  // 81: mq.v1.Error.facts:type_name -> mq.v1.ErrorFacts
-	1,   // 82: mq.v1.Broker.Metadata:input_type -> mq.v1.MetadataRequest
-	19,  // 83: mq.v1.Broker.Produce:input_type -> mq.v1.ProduceRequest
-	26,  // 84: mq.v1.Broker.Fetch:input_type -> mq.v1.FetchRequest
-	33,  // 85: mq.v1.Broker.ListOffsets:input_type -> mq.v1.ListOffsetsRequest
-	37,  // 86: mq.v1.Broker.EpochEnds:input_type -> mq.v1.EpochEndsRequest
-	66,  // 87: mq.v1.Broker.DescribeCluster:input_type -> mq.v1.DescribeClusterRequest
-	69,  // 88: mq.v1.Broker.RemoveBroker:input_type -> mq.v1.RemoveBrokerRequest
-	71,  // 89: mq.v1.Broker.TransferLeader:input_type -> mq.v1.TransferLeaderRequest
-	73,  // 90: mq.v1.Broker.MoveReplica:input_type -> mq.v1.MoveReplicaRequest
-	41,  // 91: mq.v1.Broker.DescribeLogs:input_type -> mq.v1.DescribeLogsRequest
-	24,  // 92: mq.v1.Broker.InitProducer:input_type -> mq.v1.InitProducerRequest
-	56,  // 93: mq.v1.Broker.GroupHeartbeat:input_type -> mq.v1.GroupHeartbeatRequest
-	44,  // 94: mq.v1.Broker.CommitOffsets:input_type -> mq.v1.CommitOffsetsRequest
-	48,  // 95: mq.v1.Broker.FetchOffsets:input_type -> mq.v1.FetchOffsetsRequest
-	52,  // 96: mq.v1.Broker.DeleteOffsets:input_type -> mq.v1.DeleteOffsetsRequest
-	63,  // 97: mq.v1.Broker.ListGroups:input_type -> mq.v1.ListGroupsRequest
-	58,  // 98: mq.v1.Broker.DescribeGroup:input_type -> mq.v1.DescribeGroupRequest
-	61,  // 99: mq.v1.Broker.DeleteGroup:input_type -> mq.v1.DeleteGroupRequest
-	7,   // 100: mq.v1.Broker.CreateTopic:input_type -> mq.v1.CreateTopicRequest
-	9,   // 101: mq.v1.Broker.DeleteTopic:input_type -> mq.v1.DeleteTopicRequest
-	11,  // 102: mq.v1.Broker.AlterTopic:input_type -> mq.v1.AlterTopicRequest
-	13,  // 103: mq.v1.Broker.AddPartitions:input_type -> mq.v1.AddPartitionsRequest
-	15,  // 104: mq.v1.Broker.TrimTopic:input_type -> mq.v1.TrimTopicRequest
-	2,   // 105: mq.v1.Broker.Metadata:output_type -> mq.v1.MetadataResponse
-	21,  // 106: mq.v1.Broker.Produce:output_type -> mq.v1.ProduceResponse
-	29,  // 107: mq.v1.Broker.Fetch:output_type -> mq.v1.FetchResponse
-	35,  // 108: mq.v1.Broker.ListOffsets:output_type -> mq.v1.ListOffsetsResponse
-	39,  // 109: mq.v1.Broker.EpochEnds:output_type -> mq.v1.EpochEndsResponse
-	67,  // 110: mq.v1.Broker.DescribeCluster:output_type -> mq.v1.DescribeClusterResponse
-	70,  // 111: mq.v1.Broker.RemoveBroker:output_type -> mq.v1.RemoveBrokerResponse
-	72,  // 112: mq.v1.Broker.TransferLeader:output_type -> mq.v1.TransferLeaderResponse
-	74,  // 113: mq.v1.Broker.MoveReplica:output_type -> mq.v1.MoveReplicaResponse
-	42,  // 114: mq.v1.Broker.DescribeLogs:output_type -> mq.v1.DescribeLogsResponse
-	25,  // 115: mq.v1.Broker.InitProducer:output_type -> mq.v1.InitProducerResponse
-	57,  // 116: mq.v1.Broker.GroupHeartbeat:output_type -> mq.v1.GroupHeartbeatResponse
-	46,  // 117: mq.v1.Broker.CommitOffsets:output_type -> mq.v1.CommitOffsetsResponse
-	50,  // 118: mq.v1.Broker.FetchOffsets:output_type -> mq.v1.FetchOffsetsResponse
-	53,  // 119: mq.v1.Broker.DeleteOffsets:output_type -> mq.v1.DeleteOffsetsResponse
-	64,  // 120: mq.v1.Broker.ListGroups:output_type -> mq.v1.ListGroupsResponse
-	59,  // 121: mq.v1.Broker.DescribeGroup:output_type -> mq.v1.DescribeGroupResponse
-	62,  // 122: mq.v1.Broker.DeleteGroup:output_type -> mq.v1.DeleteGroupResponse
-	8,   // 123: mq.v1.Broker.CreateTopic:output_type -> mq.v1.CreateTopicResponse
-	10,  // 124: mq.v1.Broker.DeleteTopic:output_type -> mq.v1.DeleteTopicResponse
-	12,  // 125: mq.v1.Broker.AlterTopic:output_type -> mq.v1.AlterTopicResponse
-	14,  // 126: mq.v1.Broker.AddPartitions:output_type -> mq.v1.AddPartitionsResponse
-	17,  // 127: mq.v1.Broker.TrimTopic:output_type -> mq.v1.TrimTopicResponse
-	105, // [105:128] is the sub-list for method output_type
-	82,  // [82:105] is the sub-list for method input_type
-	82,  // [82:82] is the sub-list for extension type_name
-	82,  // [82:82] is the sub-list for extension extendee
-	0,   // [0:82] is the sub-list for field type_name
+	75,  // 82: mq.v1.Queue.topic_partition:type_name -> mq.v1.TopicPartition
+	94,  // 83: mq.v1.QueuePolicy.lock_timeout:type_name -> google.protobuf.Duration
+	94,  // 84: mq.v1.QueuePolicy.backoff:type_name -> google.protobuf.Duration
+	94,  // 85: mq.v1.QueuePolicy.max_backoff:type_name -> google.protobuf.Duration
+	78,  // 86: mq.v1.AcquireRequest.queue:type_name -> mq.v1.Queue
+	79,  // 87: mq.v1.AcquireRequest.policy:type_name -> mq.v1.QueuePolicy
+	80,  // 88: mq.v1.AcquireRequest.acks:type_name -> mq.v1.Acks
+	54,  // 89: mq.v1.AwaitRecordsRequest.partitions:type_name -> mq.v1.PartitionsOfTopic
+	94,  // 90: mq.v1.AwaitRecordsRequest.max_wait:type_name -> google.protobuf.Duration
+	85,  // 91: mq.v1.AwaitRecordsResponse.partitions:type_name -> mq.v1.AvailableRecords
+	75,  // 92: mq.v1.AvailableRecords.topic_partition:type_name -> mq.v1.TopicPartition
+	78,  // 93: mq.v1.DescribeQueueRequest.queue:type_name -> mq.v1.Queue
+	88,  // 94: mq.v1.DescribeQueueResponse.records:type_name -> mq.v1.QueuedRecord
+	78,  // 95: mq.v1.AlterQueueRequest.queue:type_name -> mq.v1.Queue
+	1,   // 96: mq.v1.Broker.Metadata:input_type -> mq.v1.MetadataRequest
+	19,  // 97: mq.v1.Broker.Produce:input_type -> mq.v1.ProduceRequest
+	26,  // 98: mq.v1.Broker.Fetch:input_type -> mq.v1.FetchRequest
+	33,  // 99: mq.v1.Broker.ListOffsets:input_type -> mq.v1.ListOffsetsRequest
+	37,  // 100: mq.v1.Broker.EpochEnds:input_type -> mq.v1.EpochEndsRequest
+	66,  // 101: mq.v1.Broker.DescribeCluster:input_type -> mq.v1.DescribeClusterRequest
+	69,  // 102: mq.v1.Broker.RemoveBroker:input_type -> mq.v1.RemoveBrokerRequest
+	71,  // 103: mq.v1.Broker.TransferLeader:input_type -> mq.v1.TransferLeaderRequest
+	73,  // 104: mq.v1.Broker.MoveReplica:input_type -> mq.v1.MoveReplicaRequest
+	41,  // 105: mq.v1.Broker.DescribeLogs:input_type -> mq.v1.DescribeLogsRequest
+	24,  // 106: mq.v1.Broker.InitProducer:input_type -> mq.v1.InitProducerRequest
+	56,  // 107: mq.v1.Broker.GroupHeartbeat:input_type -> mq.v1.GroupHeartbeatRequest
+	44,  // 108: mq.v1.Broker.CommitOffsets:input_type -> mq.v1.CommitOffsetsRequest
+	48,  // 109: mq.v1.Broker.FetchOffsets:input_type -> mq.v1.FetchOffsetsRequest
+	52,  // 110: mq.v1.Broker.DeleteOffsets:input_type -> mq.v1.DeleteOffsetsRequest
+	63,  // 111: mq.v1.Broker.ListGroups:input_type -> mq.v1.ListGroupsRequest
+	58,  // 112: mq.v1.Broker.DescribeGroup:input_type -> mq.v1.DescribeGroupRequest
+	61,  // 113: mq.v1.Broker.DeleteGroup:input_type -> mq.v1.DeleteGroupRequest
+	7,   // 114: mq.v1.Broker.CreateTopic:input_type -> mq.v1.CreateTopicRequest
+	9,   // 115: mq.v1.Broker.DeleteTopic:input_type -> mq.v1.DeleteTopicRequest
+	11,  // 116: mq.v1.Broker.AlterTopic:input_type -> mq.v1.AlterTopicRequest
+	13,  // 117: mq.v1.Broker.AddPartitions:input_type -> mq.v1.AddPartitionsRequest
+	15,  // 118: mq.v1.Broker.TrimTopic:input_type -> mq.v1.TrimTopicRequest
+	81,  // 119: mq.v1.Broker.Acquire:input_type -> mq.v1.AcquireRequest
+	83,  // 120: mq.v1.Broker.AwaitRecords:input_type -> mq.v1.AwaitRecordsRequest
+	86,  // 121: mq.v1.Broker.DescribeQueue:input_type -> mq.v1.DescribeQueueRequest
+	89,  // 122: mq.v1.Broker.AlterQueue:input_type -> mq.v1.AlterQueueRequest
+	2,   // 123: mq.v1.Broker.Metadata:output_type -> mq.v1.MetadataResponse
+	21,  // 124: mq.v1.Broker.Produce:output_type -> mq.v1.ProduceResponse
+	29,  // 125: mq.v1.Broker.Fetch:output_type -> mq.v1.FetchResponse
+	35,  // 126: mq.v1.Broker.ListOffsets:output_type -> mq.v1.ListOffsetsResponse
+	39,  // 127: mq.v1.Broker.EpochEnds:output_type -> mq.v1.EpochEndsResponse
+	67,  // 128: mq.v1.Broker.DescribeCluster:output_type -> mq.v1.DescribeClusterResponse
+	70,  // 129: mq.v1.Broker.RemoveBroker:output_type -> mq.v1.RemoveBrokerResponse
+	72,  // 130: mq.v1.Broker.TransferLeader:output_type -> mq.v1.TransferLeaderResponse
+	74,  // 131: mq.v1.Broker.MoveReplica:output_type -> mq.v1.MoveReplicaResponse
+	42,  // 132: mq.v1.Broker.DescribeLogs:output_type -> mq.v1.DescribeLogsResponse
+	25,  // 133: mq.v1.Broker.InitProducer:output_type -> mq.v1.InitProducerResponse
+	57,  // 134: mq.v1.Broker.GroupHeartbeat:output_type -> mq.v1.GroupHeartbeatResponse
+	46,  // 135: mq.v1.Broker.CommitOffsets:output_type -> mq.v1.CommitOffsetsResponse
+	50,  // 136: mq.v1.Broker.FetchOffsets:output_type -> mq.v1.FetchOffsetsResponse
+	53,  // 137: mq.v1.Broker.DeleteOffsets:output_type -> mq.v1.DeleteOffsetsResponse
+	64,  // 138: mq.v1.Broker.ListGroups:output_type -> mq.v1.ListGroupsResponse
+	59,  // 139: mq.v1.Broker.DescribeGroup:output_type -> mq.v1.DescribeGroupResponse
+	62,  // 140: mq.v1.Broker.DeleteGroup:output_type -> mq.v1.DeleteGroupResponse
+	8,   // 141: mq.v1.Broker.CreateTopic:output_type -> mq.v1.CreateTopicResponse
+	10,  // 142: mq.v1.Broker.DeleteTopic:output_type -> mq.v1.DeleteTopicResponse
+	12,  // 143: mq.v1.Broker.AlterTopic:output_type -> mq.v1.AlterTopicResponse
+	14,  // 144: mq.v1.Broker.AddPartitions:output_type -> mq.v1.AddPartitionsResponse
+	17,  // 145: mq.v1.Broker.TrimTopic:output_type -> mq.v1.TrimTopicResponse
+	82,  // 146: mq.v1.Broker.Acquire:output_type -> mq.v1.AcquireResponse
+	84,  // 147: mq.v1.Broker.AwaitRecords:output_type -> mq.v1.AwaitRecordsResponse
+	87,  // 148: mq.v1.Broker.DescribeQueue:output_type -> mq.v1.DescribeQueueResponse
+	90,  // 149: mq.v1.Broker.AlterQueue:output_type -> mq.v1.AlterQueueResponse
+	123, // [123:150] is the sub-list for method output_type
+	96,  // [96:123] is the sub-list for method input_type
+	96,  // [96:96] is the sub-list for extension type_name
+	96,  // [96:96] is the sub-list for extension extendee
+	0,   // [0:96] is the sub-list for field type_name
 }
 
 func init() { file_mq_v1_broker_proto_init() }
@@ -5768,7 +6995,7 @@ func file_mq_v1_broker_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_mq_v1_broker_proto_rawDesc), len(file_mq_v1_broker_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   81,
+			NumMessages:   94,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -19,6 +19,20 @@ const (
 	batchesField    = 7
 )
 
+// batchField is the field number of AcquireResponse.batch.
+const batchField = 2
+
+// MarshalAcquireResponse encodes an answer. The result refers to the record batch, and its last buffer
+// has the other fields.
+func MarshalAcquireResponse(m *mqpb.AcquireResponse) (mem.BufferSlice, error) {
+	batch := m.Batch
+	m.Batch = nil
+	rest, err := proto.Marshal(m)
+	m.Batch = batch
+	head := protowire.AppendVarint(protowire.AppendTag(nil, batchField, protowire.BytesType), uint64(len(batch)))
+	return mem.BufferSlice{mem.SliceBuffer(head), mem.SliceBuffer(batch), mem.SliceBuffer(rest)}, err
+}
+
 // MarshalFetchResponse encodes an answer. The result refers to the record batches.
 func MarshalFetchResponse(m *mqpb.FetchResponse) (data mem.BufferSlice, err error) {
 	var head []byte // what comes before the next batches

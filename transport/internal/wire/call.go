@@ -48,7 +48,7 @@ type Method struct {
 
 // Methods returns the server side of all methods of api.Broker except Produce.
 func Methods() []Method {
-	return slices.Concat(topicMethods(), produceMethods(), fetchMethods(), logMethods(), groupMethods(), memberMethods(), clusterMethods())
+	return slices.Concat(topicMethods(), produceMethods(), fetchMethods(), logMethods(), groupMethods(), memberMethods(), queueMethods(), clusterMethods())
 }
 
 func serve[Q, A, MQ, MA any](
