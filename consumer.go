@@ -69,7 +69,7 @@ func NewConsumer(e Endpoint, cfg ConsumerConfig) (*Consumer, error) {
 		c.dead.close()
 		return nil, err
 	}
-	c.reader.set = c.engine.Set
+	c.reader.set, c.reader.group = c.engine.Set, cfg.GroupID
 	return c, nil
 }
 

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"iter"
 	"runtime/debug"
+	"slices"
 	"time"
 
 	"github.com/raftmq/mq/internal/consume"
@@ -328,6 +329,7 @@ type run struct {
 // reader decodes batches and returns their records. Not safe for concurrent use.
 type reader struct {
 	set    *fetch.Set
+	group  string        // skips the records that were redriven for other groups
 	ahead  int           // see fetch.Set.Deliver
 	polled []fetch.Lease // of the last Poll
 
@@ -339,7 +341,7 @@ type reader struct {
 }
 
 // maxDecoded limits how many records are decoded at once: a small compressed batch may contain
-// millions of tiny records, and each needs 128 bytes here.
+// millions of tiny records, and each needs about 200 bytes here.
 const maxDecoded = 1 << 16
 
 // next returns up to limit records. ok is false if there are none now.
@@ -405,7 +407,7 @@ func (r *reader) decode(from int64) {
 		case err != nil:
 			r.failed = err
 			return
-		case rec.Offset < from:
+		case rec.Offset < from, len(rec.Headers) > 0 && rec.SkippedBy(r.group):
 			continue
 		case len(r.records) == maxDecoded:
 			r.more = true
@@ -413,16 +415,24 @@ func (r *reader) decode(from int64) {
 		case r.records == nil:
 			r.records = make([]Record, 0, roomFor(data))
 		}
-		r.records = append(r.records, Record{
-			Topic:       key.Topic,
-			Partition:   key.Partition,
-			Offset:      rec.Offset,
-			LeaderEpoch: r.chunk.Epoch,
-			Key:         rec.Key,
-			Value:       rec.Value,
-			Headers:     r.convert(rec.Headers),
-			Timestamp:   time.UnixMilli(rec.Timestamp),
-		})
+		r.records = append(r.records, Record{Topic: key.Topic, Partition: key.Partition, Offset: rec.Offset, LeaderEpoch: r.chunk.Epoch})
+		r.fill(&r.records[len(r.records)-1], &rec)
+	}
+}
+
+// fill sets the contents of a record: all stored fields except its position.
+func (r *reader) fill(to *Record, from *record.Record) {
+	to.Key, to.Value, to.Timestamp = from.Key, from.Value, time.UnixMilli(from.Timestamp)
+	if len(from.Headers) == 0 {
+		return
+	}
+	to.Headers = r.convert(from.Headers)
+	if at := from.DeliverAt(); at > 0 {
+		to.DeliverAt = time.UnixMilli(at)
+		to.Headers = slices.DeleteFunc(to.Headers, func(h Header) bool { return h.Key == record.HeaderDeliverAt })
+		if len(to.Headers) == 0 {
+			to.Headers = nil
+		}
 	}
 }
 
@@ -438,9 +448,6 @@ func roomFor(batch []byte) int {
 
 // convert copies headers. Many records share one allocation.
 func (r *reader) convert(hs []record.Header) []Header {
-	if len(hs) == 0 {
-		return nil
-	}
 	if cap(r.headers)-len(r.headers) < len(hs) {
 		r.headers = make([]Header, 0, max(len(hs), 256))
 	}

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -228,6 +229,13 @@ func (p *Producer) prepare(w promise) (produce.Record, error) {
 		for i, h := range r.Headers {
 			rec.Headers[i] = record.Header{Key: h.Key, Value: h.Value}
 		}
+	}
+	if !r.DeliverAt.IsZero() {
+		if r.DeliverAt.Year() > 9999 {
+			return produce.Record{}, fmt.Errorf("%w: DeliverAt is in the year %d", mqerr.ErrInvalidRecord, r.DeliverAt.Year())
+		}
+		at := max(r.DeliverAt.Add(time.Millisecond-1).UnixMilli(), 1)
+		rec.Headers = append(rec.Headers, record.Header{Key: record.HeaderDeliverAt, Value: strconv.AppendInt(nil, at, 10)})
 	}
 	return rec, nil
 }

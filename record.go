@@ -51,11 +51,28 @@ type Record struct {
 	// the broker sets it.
 	Timestamp time.Time
 
+	// DeliverAt is the time before which queue groups do not deliver the record. Other consumers
+	// receive the record at once. It is rounded up to milliseconds, and the clock of the partition's
+	// leader decides. If the topic's retention.ms would delete the record before this time, the send
+	// fails with ErrInvalidRecord. Default zero, no delay. Kafka clients use HeaderDeliverAt.
+	DeliverAt time.Time
+
 	// Deliveries is the number of this attempt in a queue group: 1 for the first delivery. Brokers
 	// count it, also across crashes. It is 0 for other consumers, and producers ignore it. Kafka:
 	// ConsumerRecord.deliveryCount.
 	Deliveries int
 }
+
+// Headers with a meaning for mq. See also HeaderDeadLetterError.
+const (
+	// HeaderDeliverAt stores Record.DeliverAt, as decimal milliseconds since 1970. Consumers of this
+	// package receive the field instead of the header.
+	HeaderDeliverAt = "mq-deliver-at"
+	// HeaderRedriveGroup names the only group that receives a record; "mq topic redrive" sets it.
+	// Consumers with another GroupID skip the record. Consumers without a group and Kafka's consumers
+	// receive it. Remove the header if you copy the headers of a record to another topic.
+	HeaderRedriveGroup = "mq-redrive-group"
+)
 
 // Header returns the value of the last header with this key, or nil if there is none. Kafka:
 // Headers.lastHeader.
