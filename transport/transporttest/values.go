@@ -62,6 +62,8 @@ func (f *filler) fill(v reflect.Value) {
 		v.SetInt(int64(f.n) + 300)
 	case reflect.Int8:
 		v.SetInt(int64(f.n) % 127)
+	case reflect.Uint64:
+		v.SetUint(uint64(f.n)<<32 + 7)
 	case reflect.Uint32:
 		v.SetUint(uint64(f.n)<<16 + 7)
 	case reflect.Uint8:

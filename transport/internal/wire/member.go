@@ -52,6 +52,7 @@ func encodeGroupHeartbeatResponse(a *api.GroupHeartbeatResponse) *mqpb.GroupHear
 		MemberEpoch: a.MemberEpoch,
 		Interval:    encodeDuration(a.Interval),
 		Assignment:  encodePartitions(a.Assignment),
+		QueueId:     a.QueueID,
 	}
 }
 
@@ -60,6 +61,7 @@ func decodeGroupHeartbeatResponse(k *checker, m *mqpb.GroupHeartbeatResponse) *a
 		MemberEpoch: m.GetMemberEpoch(),
 		Interval:    m.GetInterval().AsDuration(),
 		Assignment:  k.partitions(m.GetAssignment()),
+		QueueID:     m.GetQueueId(),
 	}
 }
 
@@ -86,6 +88,8 @@ func encodeDescribeGroupResponse(a *api.DescribeGroupResponse) *mqpb.DescribeGro
 		Members:         encodeList(a.Members, encodeMember),
 		Type:            string(a.Type),
 		ProtocolType:    a.ProtocolType,
+		QueueId:         a.QueueID,
+		QueueTopics:     a.QueueTopics,
 	}
 }
 
@@ -100,6 +104,8 @@ func decodeDescribeGroupResponse(k *checker, m *mqpb.DescribeGroupResponse) *api
 		Members:         decodeList(m.GetMembers(), k.member),
 		Type:            api.GroupType(m.GetType()),
 		ProtocolType:    m.GetProtocolType(),
+		QueueID:         m.GetQueueId(),
+		QueueTopics:     m.GetQueueTopics(),
 	}
 }
 
@@ -122,6 +128,7 @@ func encodeSubscription(s *api.GroupSubscription) *mqpb.GroupSubscription {
 		Assignor:         s.Assignor,
 		SessionTimeout:   encodeDuration(s.SessionTimeout),
 		RebalanceTimeout: encodeDuration(s.RebalanceTimeout),
+		Queue:            s.Queue,
 	}
 }
 
@@ -132,6 +139,7 @@ func decodeSubscription(m *mqpb.GroupSubscription) api.GroupSubscription {
 		Assignor:         m.GetAssignor(),
 		SessionTimeout:   m.GetSessionTimeout().AsDuration(),
 		RebalanceTimeout: m.GetRebalanceTimeout().AsDuration(),
+		Queue:            m.GetQueue(),
 	}
 }
 
