@@ -62,6 +62,7 @@ func sharedParts() (lines []string) {
 	bodies := map[command.Kind]any{
 		command.Metadata: metadata.Command{}, command.CommitOffsets: groups.CommitOffsets{}, command.ChangeGroup: groups.ChangeGroup{},
 		command.DeleteGroup: groups.Delete{}, command.DeleteOffsets: groups.Delete{}, command.ExpireGroup: groups.Delete{},
+		command.ConfigureGroup: groups.Configure{},
 	}
 	for k := range command.Kind(feature.Unknown) {
 		if name := feature.CommandName(uint8(k)); name != "" {

@@ -24,6 +24,10 @@ type Groups interface {
 
 	// DeleteGroup deletes a group without members, and its offsets.
 	DeleteGroup(ctx context.Context, req *DeleteGroupRequest) (*DeleteGroupResponse, error)
+
+	// ConfigureGroup changes and returns the configs of a group, which only Kafka's share consumers use.
+	// The group need not exist, and DeleteGroup does not delete its configs.
+	ConfigureGroup(ctx context.Context, req *ConfigureGroupRequest) (*ConfigureGroupResponse, error)
 }
 
 func (h handled) GroupHeartbeat(ctx context.Context, q *GroupHeartbeatRequest) (*GroupHeartbeatResponse, error) {
@@ -52,6 +56,10 @@ func (h handled) DescribeGroup(ctx context.Context, q *DescribeGroupRequest) (*D
 
 func (h handled) DeleteGroup(ctx context.Context, q *DeleteGroupRequest) (*DeleteGroupResponse, error) {
 	return handle(ctx, h, "DeleteGroup", q, Broker.DeleteGroup)
+}
+
+func (h handled) ConfigureGroup(ctx context.Context, q *ConfigureGroupRequest) (*ConfigureGroupResponse, error) {
+	return handle(ctx, h, "ConfigureGroup", q, Broker.ConfigureGroup)
 }
 
 // Limits of the timeouts of a member. A session must be longer than an election.
@@ -286,3 +294,18 @@ type DeleteGroupRequest struct {
 
 // DeleteGroupResponse is empty.
 type DeleteGroupResponse struct{}
+
+// ConfigureGroupRequest changes configs of a group: see group.DefaultConfigs. Without changes, it is a
+// linearizable read. Errors: ErrInvalidConfig.
+type ConfigureGroupRequest struct {
+	Group        string
+	Set          map[string]string
+	Reset        []string // to their defaults
+	ValidateOnly bool
+}
+
+// ConfigureGroupResponse has all that a broker needs to acquire records for a share consumer.
+type ConfigureGroupResponse struct {
+	Configs map[string]string // only those that were set
+	QueueID uint64            // see DescribeGroupResponse.QueueID
+}

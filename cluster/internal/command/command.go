@@ -31,6 +31,7 @@ const (
 	AppendIDs       Kind = 14 // Append of a batch whose records have ids
 	ExpireIDs       Kind = 15
 	ChangeQueue     Kind = 16
+	ConfigureGroup  Kind = 17
 )
 
 // HasRecords reports whether the command appends records.

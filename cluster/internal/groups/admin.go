@@ -126,28 +126,29 @@ func (s Service) find(ctx context.Context, name string) (*found, error) {
 	return &found{shard, state, live}, nil
 }
 
-// catchUp waits until this broker has all changes of a group that were committed before the call.
-func (s Service) catchUp(ctx context.Context, name string) error {
+// catchUp waits until this broker has all changes of a group that were committed before the call. It
+// returns the shard of the group, or nil if the shard does not exist.
+func (s Service) catchUp(ctx context.Context, name string) (*Shard, error) {
 	if err := checkGroupID(name); err != nil {
-		return err
+		return nil, err
 	}
 	shard, err := s.shard(ctx, name, false)
 	if err == nil && shard == nil { // the shard may be new
 		if err := s.c.broker.Refresh(); err != nil {
-			return fmt.Errorf("group %s: %w: %s", name, mqerr.ErrCoordinatorLoading, err.Error())
+			return nil, fmt.Errorf("group %s: %w: %s", name, mqerr.ErrCoordinatorLoading, err.Error())
 		}
 		shard, err = s.shard(ctx, name, false)
 	}
 	if err != nil || shard == nil {
-		return err
+		return nil, err
 	}
-	return shard.Raft.CatchUp(ctx)
+	return shard, shard.Raft.CatchUp(ctx)
 }
 
 // DescribeGroup returns the state and the members of a group.
 func (s Service) DescribeGroup(ctx context.Context, req *api.DescribeGroupRequest) (*api.DescribeGroupResponse, error) {
 	if req.Linearizable {
-		if err := s.catchUp(ctx, req.Group); err != nil {
+		if _, err := s.catchUp(ctx, req.Group); err != nil {
 			return nil, err
 		}
 	}

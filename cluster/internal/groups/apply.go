@@ -68,6 +68,8 @@ func (t *tx) Apply(h command.Header, body []byte) command.Result {
 		return run(body, t.deleteOffsets)
 	case command.ExpireGroup:
 		return run(body, t.expire)
+	case command.ConfigureGroup:
+		return run(body, t.configure)
 	case command.PurgeTopic:
 		var id uuid.UUID
 		if len(body) != len(id) {

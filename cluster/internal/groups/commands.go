@@ -51,6 +51,13 @@ type Delete struct {
 	Before   int64    `json:"before,omitempty"` // for ExpireGroup: offsets with a smaller stamp are too old
 }
 
+// Configure is the body of command.ConfigureGroup.
+type Configure struct {
+	Group string            `json:"group"`
+	Set   map[string]string `json:"set,omitempty"`
+	Reset []string          `json:"reset,omitempty"`
+}
+
 // errChanged is the error for a command that was computed from an older revision. The coordinator
 // computes it again, so clients do not see this error.
 var errChanged = errors.New("mq: the group has changed since the command was computed")

@@ -129,3 +129,31 @@ func TestDescribeGroup_LinearizableSeesNewShardAndGroup(t *testing.T) {
 		t.Errorf("%+v", g)
 	}
 }
+
+func TestConfigureGroup_DoesNotDependOnMembers(t *testing.T) {
+	t.Parallel()
+	const name = "share.delivery.count.limit"
+	set := api.ConfigureGroupRequest{Group: "g", Set: map[string]string{name: "2"}}
+	if _, err := newFakeBroker(t, 1).ConfigureGroup(t.Context(), &set); !errors.Is(err, mqerr.ErrUnsupportedVersion) {
+		t.Errorf("before the upgrade: %v", err)
+	}
+	f := newClassicBroker(t)
+	check := func(req api.ConfigureGroupRequest, value string, id uint64) {
+		t.Helper()
+		if res, err := f.ConfigureGroup(t.Context(), &req); err != nil || res.Configs[name] != value || res.QueueID != id {
+			t.Fatalf("%+v, %v", res, err)
+		}
+	}
+	check(api.ConfigureGroupRequest{Group: "g", Set: set.Set, ValidateOnly: true}, "", 0)
+	check(set, "2", 0)
+	check(api.ConfigureGroupRequest{Group: "h"}, "", 0)
+	m := f.queueMember("q")
+	m.expect(api.JoinEpoch, nil)
+	check(api.ConfigureGroupRequest{Group: "g"}, "2", f.describe().QueueID)
+	m.expect(api.LeaveEpoch, nil)
+	if _, err := f.DeleteGroup(t.Context(), &api.DeleteGroupRequest{Group: "g"}); err != nil {
+		t.Fatal(err)
+	}
+	check(api.ConfigureGroupRequest{Group: "g"}, "2", 0)
+	check(api.ConfigureGroupRequest{Group: "g", Reset: []string{name}}, "", 0)
+}

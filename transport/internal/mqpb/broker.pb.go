@@ -4172,6 +4172,131 @@ func (*DeleteGroupResponse) Descriptor() ([]byte, []int) {
 	return file_mq_v1_broker_proto_rawDescGZIP(), []int{62}
 }
 
+// ConfigureGroupRequest changes configs of a group. Without changes, it only reads them.
+type ConfigureGroupRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Group string                 `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
+	Set   map[string]string      `protobuf:"bytes,2,rep,name=set,proto3" json:"set,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// Back to the default.
+	Reset_ []string `protobuf:"bytes,3,rep,name=reset,proto3" json:"reset,omitempty"`
+	// Check, but change nothing.
+	ValidateOnly  bool `protobuf:"varint,4,opt,name=validate_only,json=validateOnly,proto3" json:"validate_only,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ConfigureGroupRequest) Reset() {
+	*x = ConfigureGroupRequest{}
+	mi := &file_mq_v1_broker_proto_msgTypes[63]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ConfigureGroupRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ConfigureGroupRequest) ProtoMessage() {}
+
+func (x *ConfigureGroupRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_mq_v1_broker_proto_msgTypes[63]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ConfigureGroupRequest.ProtoReflect.Descriptor instead.
+func (*ConfigureGroupRequest) Descriptor() ([]byte, []int) {
+	return file_mq_v1_broker_proto_rawDescGZIP(), []int{63}
+}
+
+func (x *ConfigureGroupRequest) GetGroup() string {
+	if x != nil {
+		return x.Group
+	}
+	return ""
+}
+
+func (x *ConfigureGroupRequest) GetSet() map[string]string {
+	if x != nil {
+		return x.Set
+	}
+	return nil
+}
+
+func (x *ConfigureGroupRequest) GetReset_() []string {
+	if x != nil {
+		return x.Reset_
+	}
+	return nil
+}
+
+func (x *ConfigureGroupRequest) GetValidateOnly() bool {
+	if x != nil {
+		return x.ValidateOnly
+	}
+	return false
+}
+
+// ConfigureGroupResponse has the configs that were set.
+type ConfigureGroupResponse struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Configs map[string]string      `protobuf:"bytes,1,rep,name=configs,proto3" json:"configs,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// As in DescribeGroupResponse.
+	QueueId       uint64 `protobuf:"varint,2,opt,name=queue_id,json=queueId,proto3" json:"queue_id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ConfigureGroupResponse) Reset() {
+	*x = ConfigureGroupResponse{}
+	mi := &file_mq_v1_broker_proto_msgTypes[64]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ConfigureGroupResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ConfigureGroupResponse) ProtoMessage() {}
+
+func (x *ConfigureGroupResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_mq_v1_broker_proto_msgTypes[64]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ConfigureGroupResponse.ProtoReflect.Descriptor instead.
+func (*ConfigureGroupResponse) Descriptor() ([]byte, []int) {
+	return file_mq_v1_broker_proto_rawDescGZIP(), []int{64}
+}
+
+func (x *ConfigureGroupResponse) GetConfigs() map[string]string {
+	if x != nil {
+		return x.Configs
+	}
+	return nil
+}
+
+func (x *ConfigureGroupResponse) GetQueueId() uint64 {
+	if x != nil {
+		return x.QueueId
+	}
+	return 0
+}
+
 // ListGroupsRequest asks for all groups.
 type ListGroupsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -4181,7 +4306,7 @@ type ListGroupsRequest struct {
 
 func (x *ListGroupsRequest) Reset() {
 	*x = ListGroupsRequest{}
-	mi := &file_mq_v1_broker_proto_msgTypes[63]
+	mi := &file_mq_v1_broker_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4193,7 +4318,7 @@ func (x *ListGroupsRequest) String() string {
 func (*ListGroupsRequest) ProtoMessage() {}
 
 func (x *ListGroupsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_mq_v1_broker_proto_msgTypes[63]
+	mi := &file_mq_v1_broker_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4206,7 +4331,7 @@ func (x *ListGroupsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListGroupsRequest.ProtoReflect.Descriptor instead.
 func (*ListGroupsRequest) Descriptor() ([]byte, []int) {
-	return file_mq_v1_broker_proto_rawDescGZIP(), []int{63}
+	return file_mq_v1_broker_proto_rawDescGZIP(), []int{65}
 }
 
 // ListGroupsResponse lists groups by name.
@@ -4219,7 +4344,7 @@ type ListGroupsResponse struct {
 
 func (x *ListGroupsResponse) Reset() {
 	*x = ListGroupsResponse{}
-	mi := &file_mq_v1_broker_proto_msgTypes[64]
+	mi := &file_mq_v1_broker_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4231,7 +4356,7 @@ func (x *ListGroupsResponse) String() string {
 func (*ListGroupsResponse) ProtoMessage() {}
 
 func (x *ListGroupsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_mq_v1_broker_proto_msgTypes[64]
+	mi := &file_mq_v1_broker_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4244,7 +4369,7 @@ func (x *ListGroupsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListGroupsResponse.ProtoReflect.Descriptor instead.
 func (*ListGroupsResponse) Descriptor() ([]byte, []int) {
-	return file_mq_v1_broker_proto_rawDescGZIP(), []int{64}
+	return file_mq_v1_broker_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *ListGroupsResponse) GetGroups() []*GroupInfo {
@@ -4271,7 +4396,7 @@ type GroupInfo struct {
 
 func (x *GroupInfo) Reset() {
 	*x = GroupInfo{}
-	mi := &file_mq_v1_broker_proto_msgTypes[65]
+	mi := &file_mq_v1_broker_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4283,7 +4408,7 @@ func (x *GroupInfo) String() string {
 func (*GroupInfo) ProtoMessage() {}
 
 func (x *GroupInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_mq_v1_broker_proto_msgTypes[65]
+	mi := &file_mq_v1_broker_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4296,7 +4421,7 @@ func (x *GroupInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GroupInfo.ProtoReflect.Descriptor instead.
 func (*GroupInfo) Descriptor() ([]byte, []int) {
-	return file_mq_v1_broker_proto_rawDescGZIP(), []int{65}
+	return file_mq_v1_broker_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *GroupInfo) GetGroup() string {
@@ -4343,7 +4468,7 @@ type DescribeClusterRequest struct {
 
 func (x *DescribeClusterRequest) Reset() {
 	*x = DescribeClusterRequest{}
-	mi := &file_mq_v1_broker_proto_msgTypes[66]
+	mi := &file_mq_v1_broker_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4355,7 +4480,7 @@ func (x *DescribeClusterRequest) String() string {
 func (*DescribeClusterRequest) ProtoMessage() {}
 
 func (x *DescribeClusterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_mq_v1_broker_proto_msgTypes[66]
+	mi := &file_mq_v1_broker_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4368,7 +4493,7 @@ func (x *DescribeClusterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeClusterRequest.ProtoReflect.Descriptor instead.
 func (*DescribeClusterRequest) Descriptor() ([]byte, []int) {
-	return file_mq_v1_broker_proto_rawDescGZIP(), []int{66}
+	return file_mq_v1_broker_proto_rawDescGZIP(), []int{68}
 }
 
 // DescribeClusterResponse is how the cluster is, by what every broker that
@@ -4394,7 +4519,7 @@ type DescribeClusterResponse struct {
 
 func (x *DescribeClusterResponse) Reset() {
 	*x = DescribeClusterResponse{}
-	mi := &file_mq_v1_broker_proto_msgTypes[67]
+	mi := &file_mq_v1_broker_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4406,7 +4531,7 @@ func (x *DescribeClusterResponse) String() string {
 func (*DescribeClusterResponse) ProtoMessage() {}
 
 func (x *DescribeClusterResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_mq_v1_broker_proto_msgTypes[67]
+	mi := &file_mq_v1_broker_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4419,7 +4544,7 @@ func (x *DescribeClusterResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeClusterResponse.ProtoReflect.Descriptor instead.
 func (*DescribeClusterResponse) Descriptor() ([]byte, []int) {
-	return file_mq_v1_broker_proto_rawDescGZIP(), []int{67}
+	return file_mq_v1_broker_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *DescribeClusterResponse) GetClusterId() string {
@@ -4505,7 +4630,7 @@ type BrokerState struct {
 
 func (x *BrokerState) Reset() {
 	*x = BrokerState{}
-	mi := &file_mq_v1_broker_proto_msgTypes[68]
+	mi := &file_mq_v1_broker_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4517,7 +4642,7 @@ func (x *BrokerState) String() string {
 func (*BrokerState) ProtoMessage() {}
 
 func (x *BrokerState) ProtoReflect() protoreflect.Message {
-	mi := &file_mq_v1_broker_proto_msgTypes[68]
+	mi := &file_mq_v1_broker_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4530,7 +4655,7 @@ func (x *BrokerState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BrokerState.ProtoReflect.Descriptor instead.
 func (*BrokerState) Descriptor() ([]byte, []int) {
-	return file_mq_v1_broker_proto_rawDescGZIP(), []int{68}
+	return file_mq_v1_broker_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *BrokerState) GetBroker() *BrokerInfo {
@@ -4635,7 +4760,7 @@ type RemoveBrokerRequest struct {
 
 func (x *RemoveBrokerRequest) Reset() {
 	*x = RemoveBrokerRequest{}
-	mi := &file_mq_v1_broker_proto_msgTypes[69]
+	mi := &file_mq_v1_broker_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4647,7 +4772,7 @@ func (x *RemoveBrokerRequest) String() string {
 func (*RemoveBrokerRequest) ProtoMessage() {}
 
 func (x *RemoveBrokerRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_mq_v1_broker_proto_msgTypes[69]
+	mi := &file_mq_v1_broker_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4660,7 +4785,7 @@ func (x *RemoveBrokerRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveBrokerRequest.ProtoReflect.Descriptor instead.
 func (*RemoveBrokerRequest) Descriptor() ([]byte, []int) {
-	return file_mq_v1_broker_proto_rawDescGZIP(), []int{69}
+	return file_mq_v1_broker_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *RemoveBrokerRequest) GetId() int32 {
@@ -4679,7 +4804,7 @@ type RemoveBrokerResponse struct {
 
 func (x *RemoveBrokerResponse) Reset() {
 	*x = RemoveBrokerResponse{}
-	mi := &file_mq_v1_broker_proto_msgTypes[70]
+	mi := &file_mq_v1_broker_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4691,7 +4816,7 @@ func (x *RemoveBrokerResponse) String() string {
 func (*RemoveBrokerResponse) ProtoMessage() {}
 
 func (x *RemoveBrokerResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_mq_v1_broker_proto_msgTypes[70]
+	mi := &file_mq_v1_broker_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4704,7 +4829,7 @@ func (x *RemoveBrokerResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RemoveBrokerResponse.ProtoReflect.Descriptor instead.
 func (*RemoveBrokerResponse) Descriptor() ([]byte, []int) {
-	return file_mq_v1_broker_proto_rawDescGZIP(), []int{70}
+	return file_mq_v1_broker_proto_rawDescGZIP(), []int{72}
 }
 
 // TransferLeaderRequest makes a broker that has a voting replica of a partition its
@@ -4719,7 +4844,7 @@ type TransferLeaderRequest struct {
 
 func (x *TransferLeaderRequest) Reset() {
 	*x = TransferLeaderRequest{}
-	mi := &file_mq_v1_broker_proto_msgTypes[71]
+	mi := &file_mq_v1_broker_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4731,7 +4856,7 @@ func (x *TransferLeaderRequest) String() string {
 func (*TransferLeaderRequest) ProtoMessage() {}
 
 func (x *TransferLeaderRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_mq_v1_broker_proto_msgTypes[71]
+	mi := &file_mq_v1_broker_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4744,7 +4869,7 @@ func (x *TransferLeaderRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeaderRequest.ProtoReflect.Descriptor instead.
 func (*TransferLeaderRequest) Descriptor() ([]byte, []int) {
-	return file_mq_v1_broker_proto_rawDescGZIP(), []int{71}
+	return file_mq_v1_broker_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *TransferLeaderRequest) GetTopicPartition() *TopicPartition {
@@ -4770,7 +4895,7 @@ type TransferLeaderResponse struct {
 
 func (x *TransferLeaderResponse) Reset() {
 	*x = TransferLeaderResponse{}
-	mi := &file_mq_v1_broker_proto_msgTypes[72]
+	mi := &file_mq_v1_broker_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4782,7 +4907,7 @@ func (x *TransferLeaderResponse) String() string {
 func (*TransferLeaderResponse) ProtoMessage() {}
 
 func (x *TransferLeaderResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_mq_v1_broker_proto_msgTypes[72]
+	mi := &file_mq_v1_broker_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4795,7 +4920,7 @@ func (x *TransferLeaderResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TransferLeaderResponse.ProtoReflect.Descriptor instead.
 func (*TransferLeaderResponse) Descriptor() ([]byte, []int) {
-	return file_mq_v1_broker_proto_rawDescGZIP(), []int{72}
+	return file_mq_v1_broker_proto_rawDescGZIP(), []int{74}
 }
 
 // MoveReplicaRequest puts the replica of one broker on another. The answer comes at
@@ -4811,7 +4936,7 @@ type MoveReplicaRequest struct {
 
 func (x *MoveReplicaRequest) Reset() {
 	*x = MoveReplicaRequest{}
-	mi := &file_mq_v1_broker_proto_msgTypes[73]
+	mi := &file_mq_v1_broker_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4823,7 +4948,7 @@ func (x *MoveReplicaRequest) String() string {
 func (*MoveReplicaRequest) ProtoMessage() {}
 
 func (x *MoveReplicaRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_mq_v1_broker_proto_msgTypes[73]
+	mi := &file_mq_v1_broker_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4836,7 +4961,7 @@ func (x *MoveReplicaRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveReplicaRequest.ProtoReflect.Descriptor instead.
 func (*MoveReplicaRequest) Descriptor() ([]byte, []int) {
-	return file_mq_v1_broker_proto_rawDescGZIP(), []int{73}
+	return file_mq_v1_broker_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *MoveReplicaRequest) GetTopicPartition() *TopicPartition {
@@ -4869,7 +4994,7 @@ type MoveReplicaResponse struct {
 
 func (x *MoveReplicaResponse) Reset() {
 	*x = MoveReplicaResponse{}
-	mi := &file_mq_v1_broker_proto_msgTypes[74]
+	mi := &file_mq_v1_broker_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4881,7 +5006,7 @@ func (x *MoveReplicaResponse) String() string {
 func (*MoveReplicaResponse) ProtoMessage() {}
 
 func (x *MoveReplicaResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_mq_v1_broker_proto_msgTypes[74]
+	mi := &file_mq_v1_broker_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4894,7 +5019,7 @@ func (x *MoveReplicaResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveReplicaResponse.ProtoReflect.Descriptor instead.
 func (*MoveReplicaResponse) Descriptor() ([]byte, []int) {
-	return file_mq_v1_broker_proto_rawDescGZIP(), []int{74}
+	return file_mq_v1_broker_proto_rawDescGZIP(), []int{76}
 }
 
 // TopicPartition names a partition.
@@ -4912,7 +5037,7 @@ type TopicPartition struct {
 
 func (x *TopicPartition) Reset() {
 	*x = TopicPartition{}
-	mi := &file_mq_v1_broker_proto_msgTypes[75]
+	mi := &file_mq_v1_broker_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4924,7 +5049,7 @@ func (x *TopicPartition) String() string {
 func (*TopicPartition) ProtoMessage() {}
 
 func (x *TopicPartition) ProtoReflect() protoreflect.Message {
-	mi := &file_mq_v1_broker_proto_msgTypes[75]
+	mi := &file_mq_v1_broker_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4937,7 +5062,7 @@ func (x *TopicPartition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopicPartition.ProtoReflect.Descriptor instead.
 func (*TopicPartition) Descriptor() ([]byte, []int) {
-	return file_mq_v1_broker_proto_rawDescGZIP(), []int{75}
+	return file_mq_v1_broker_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *TopicPartition) GetTopic() string {
@@ -4976,7 +5101,7 @@ type Error struct {
 
 func (x *Error) Reset() {
 	*x = Error{}
-	mi := &file_mq_v1_broker_proto_msgTypes[76]
+	mi := &file_mq_v1_broker_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4988,7 +5113,7 @@ func (x *Error) String() string {
 func (*Error) ProtoMessage() {}
 
 func (x *Error) ProtoReflect() protoreflect.Message {
-	mi := &file_mq_v1_broker_proto_msgTypes[76]
+	mi := &file_mq_v1_broker_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5001,7 +5126,7 @@ func (x *Error) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Error.ProtoReflect.Descriptor instead.
 func (*Error) Descriptor() ([]byte, []int) {
-	return file_mq_v1_broker_proto_rawDescGZIP(), []int{76}
+	return file_mq_v1_broker_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *Error) GetReason() string {
@@ -5046,7 +5171,7 @@ type ErrorFacts struct {
 
 func (x *ErrorFacts) Reset() {
 	*x = ErrorFacts{}
-	mi := &file_mq_v1_broker_proto_msgTypes[77]
+	mi := &file_mq_v1_broker_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5058,7 +5183,7 @@ func (x *ErrorFacts) String() string {
 func (*ErrorFacts) ProtoMessage() {}
 
 func (x *ErrorFacts) ProtoReflect() protoreflect.Message {
-	mi := &file_mq_v1_broker_proto_msgTypes[77]
+	mi := &file_mq_v1_broker_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5071,7 +5196,7 @@ func (x *ErrorFacts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ErrorFacts.ProtoReflect.Descriptor instead.
 func (*ErrorFacts) Descriptor() ([]byte, []int) {
-	return file_mq_v1_broker_proto_rawDescGZIP(), []int{77}
+	return file_mq_v1_broker_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *ErrorFacts) GetLeader() int32 {
@@ -5129,7 +5254,7 @@ type Queue struct {
 
 func (x *Queue) Reset() {
 	*x = Queue{}
-	mi := &file_mq_v1_broker_proto_msgTypes[78]
+	mi := &file_mq_v1_broker_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5141,7 +5266,7 @@ func (x *Queue) String() string {
 func (*Queue) ProtoMessage() {}
 
 func (x *Queue) ProtoReflect() protoreflect.Message {
-	mi := &file_mq_v1_broker_proto_msgTypes[78]
+	mi := &file_mq_v1_broker_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5154,7 +5279,7 @@ func (x *Queue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Queue.ProtoReflect.Descriptor instead.
 func (*Queue) Descriptor() ([]byte, []int) {
-	return file_mq_v1_broker_proto_rawDescGZIP(), []int{78}
+	return file_mq_v1_broker_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *Queue) GetTopicPartition() *TopicPartition {
@@ -5197,7 +5322,7 @@ type QueuePolicy struct {
 
 func (x *QueuePolicy) Reset() {
 	*x = QueuePolicy{}
-	mi := &file_mq_v1_broker_proto_msgTypes[79]
+	mi := &file_mq_v1_broker_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5209,7 +5334,7 @@ func (x *QueuePolicy) String() string {
 func (*QueuePolicy) ProtoMessage() {}
 
 func (x *QueuePolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_mq_v1_broker_proto_msgTypes[79]
+	mi := &file_mq_v1_broker_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5222,7 +5347,7 @@ func (x *QueuePolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueuePolicy.ProtoReflect.Descriptor instead.
 func (*QueuePolicy) Descriptor() ([]byte, []int) {
-	return file_mq_v1_broker_proto_rawDescGZIP(), []int{79}
+	return file_mq_v1_broker_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *QueuePolicy) GetLockTimeout() *durationpb.Duration {
@@ -5290,7 +5415,7 @@ type Acks struct {
 
 func (x *Acks) Reset() {
 	*x = Acks{}
-	mi := &file_mq_v1_broker_proto_msgTypes[80]
+	mi := &file_mq_v1_broker_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5302,7 +5427,7 @@ func (x *Acks) String() string {
 func (*Acks) ProtoMessage() {}
 
 func (x *Acks) ProtoReflect() protoreflect.Message {
-	mi := &file_mq_v1_broker_proto_msgTypes[80]
+	mi := &file_mq_v1_broker_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5315,7 +5440,7 @@ func (x *Acks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Acks.ProtoReflect.Descriptor instead.
 func (*Acks) Descriptor() ([]byte, []int) {
-	return file_mq_v1_broker_proto_rawDescGZIP(), []int{80}
+	return file_mq_v1_broker_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *Acks) GetOffsets() []int64 {
@@ -5388,7 +5513,7 @@ type AcquireRequest struct {
 
 func (x *AcquireRequest) Reset() {
 	*x = AcquireRequest{}
-	mi := &file_mq_v1_broker_proto_msgTypes[81]
+	mi := &file_mq_v1_broker_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5400,7 +5525,7 @@ func (x *AcquireRequest) String() string {
 func (*AcquireRequest) ProtoMessage() {}
 
 func (x *AcquireRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_mq_v1_broker_proto_msgTypes[81]
+	mi := &file_mq_v1_broker_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5413,7 +5538,7 @@ func (x *AcquireRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcquireRequest.ProtoReflect.Descriptor instead.
 func (*AcquireRequest) Descriptor() ([]byte, []int) {
-	return file_mq_v1_broker_proto_rawDescGZIP(), []int{81}
+	return file_mq_v1_broker_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *AcquireRequest) GetQueue() *Queue {
@@ -5515,7 +5640,7 @@ type AcquireResponse struct {
 
 func (x *AcquireResponse) Reset() {
 	*x = AcquireResponse{}
-	mi := &file_mq_v1_broker_proto_msgTypes[82]
+	mi := &file_mq_v1_broker_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5527,7 +5652,7 @@ func (x *AcquireResponse) String() string {
 func (*AcquireResponse) ProtoMessage() {}
 
 func (x *AcquireResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_mq_v1_broker_proto_msgTypes[82]
+	mi := &file_mq_v1_broker_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5540,7 +5665,7 @@ func (x *AcquireResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcquireResponse.ProtoReflect.Descriptor instead.
 func (*AcquireResponse) Descriptor() ([]byte, []int) {
-	return file_mq_v1_broker_proto_rawDescGZIP(), []int{82}
+	return file_mq_v1_broker_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *AcquireResponse) GetLost() []int64 {
@@ -5607,7 +5732,7 @@ type AwaitRecordsRequest struct {
 
 func (x *AwaitRecordsRequest) Reset() {
 	*x = AwaitRecordsRequest{}
-	mi := &file_mq_v1_broker_proto_msgTypes[83]
+	mi := &file_mq_v1_broker_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5619,7 +5744,7 @@ func (x *AwaitRecordsRequest) String() string {
 func (*AwaitRecordsRequest) ProtoMessage() {}
 
 func (x *AwaitRecordsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_mq_v1_broker_proto_msgTypes[83]
+	mi := &file_mq_v1_broker_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5632,7 +5757,7 @@ func (x *AwaitRecordsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AwaitRecordsRequest.ProtoReflect.Descriptor instead.
 func (*AwaitRecordsRequest) Descriptor() ([]byte, []int) {
-	return file_mq_v1_broker_proto_rawDescGZIP(), []int{83}
+	return file_mq_v1_broker_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *AwaitRecordsRequest) GetGroup() string {
@@ -5681,7 +5806,7 @@ type AwaitRecordsResponse struct {
 
 func (x *AwaitRecordsResponse) Reset() {
 	*x = AwaitRecordsResponse{}
-	mi := &file_mq_v1_broker_proto_msgTypes[84]
+	mi := &file_mq_v1_broker_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5693,7 +5818,7 @@ func (x *AwaitRecordsResponse) String() string {
 func (*AwaitRecordsResponse) ProtoMessage() {}
 
 func (x *AwaitRecordsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_mq_v1_broker_proto_msgTypes[84]
+	mi := &file_mq_v1_broker_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5706,7 +5831,7 @@ func (x *AwaitRecordsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AwaitRecordsResponse.ProtoReflect.Descriptor instead.
 func (*AwaitRecordsResponse) Descriptor() ([]byte, []int) {
-	return file_mq_v1_broker_proto_rawDescGZIP(), []int{84}
+	return file_mq_v1_broker_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *AwaitRecordsResponse) GetPartitions() []*AvailableRecords {
@@ -5727,7 +5852,7 @@ type AvailableRecords struct {
 
 func (x *AvailableRecords) Reset() {
 	*x = AvailableRecords{}
-	mi := &file_mq_v1_broker_proto_msgTypes[85]
+	mi := &file_mq_v1_broker_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5739,7 +5864,7 @@ func (x *AvailableRecords) String() string {
 func (*AvailableRecords) ProtoMessage() {}
 
 func (x *AvailableRecords) ProtoReflect() protoreflect.Message {
-	mi := &file_mq_v1_broker_proto_msgTypes[85]
+	mi := &file_mq_v1_broker_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5752,7 +5877,7 @@ func (x *AvailableRecords) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AvailableRecords.ProtoReflect.Descriptor instead.
 func (*AvailableRecords) Descriptor() ([]byte, []int) {
-	return file_mq_v1_broker_proto_rawDescGZIP(), []int{85}
+	return file_mq_v1_broker_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *AvailableRecords) GetTopicPartition() *TopicPartition {
@@ -5781,7 +5906,7 @@ type DescribeQueueRequest struct {
 
 func (x *DescribeQueueRequest) Reset() {
 	*x = DescribeQueueRequest{}
-	mi := &file_mq_v1_broker_proto_msgTypes[86]
+	mi := &file_mq_v1_broker_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5793,7 +5918,7 @@ func (x *DescribeQueueRequest) String() string {
 func (*DescribeQueueRequest) ProtoMessage() {}
 
 func (x *DescribeQueueRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_mq_v1_broker_proto_msgTypes[86]
+	mi := &file_mq_v1_broker_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5806,7 +5931,7 @@ func (x *DescribeQueueRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeQueueRequest.ProtoReflect.Descriptor instead.
 func (*DescribeQueueRequest) Descriptor() ([]byte, []int) {
-	return file_mq_v1_broker_proto_rawDescGZIP(), []int{86}
+	return file_mq_v1_broker_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *DescribeQueueRequest) GetQueue() *Queue {
@@ -5849,7 +5974,7 @@ type DescribeQueueResponse struct {
 
 func (x *DescribeQueueResponse) Reset() {
 	*x = DescribeQueueResponse{}
-	mi := &file_mq_v1_broker_proto_msgTypes[87]
+	mi := &file_mq_v1_broker_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5861,7 +5986,7 @@ func (x *DescribeQueueResponse) String() string {
 func (*DescribeQueueResponse) ProtoMessage() {}
 
 func (x *DescribeQueueResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_mq_v1_broker_proto_msgTypes[87]
+	mi := &file_mq_v1_broker_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5874,7 +5999,7 @@ func (x *DescribeQueueResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeQueueResponse.ProtoReflect.Descriptor instead.
 func (*DescribeQueueResponse) Descriptor() ([]byte, []int) {
-	return file_mq_v1_broker_proto_rawDescGZIP(), []int{87}
+	return file_mq_v1_broker_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *DescribeQueueResponse) GetDue() int64 {
@@ -5980,7 +6105,7 @@ type QueuedRecord struct {
 
 func (x *QueuedRecord) Reset() {
 	*x = QueuedRecord{}
-	mi := &file_mq_v1_broker_proto_msgTypes[88]
+	mi := &file_mq_v1_broker_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5992,7 +6117,7 @@ func (x *QueuedRecord) String() string {
 func (*QueuedRecord) ProtoMessage() {}
 
 func (x *QueuedRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_mq_v1_broker_proto_msgTypes[88]
+	mi := &file_mq_v1_broker_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6005,7 +6130,7 @@ func (x *QueuedRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueuedRecord.ProtoReflect.Descriptor instead.
 func (*QueuedRecord) Descriptor() ([]byte, []int) {
-	return file_mq_v1_broker_proto_rawDescGZIP(), []int{88}
+	return file_mq_v1_broker_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *QueuedRecord) GetOffset() int64 {
@@ -6066,7 +6191,7 @@ type AlterQueueRequest struct {
 
 func (x *AlterQueueRequest) Reset() {
 	*x = AlterQueueRequest{}
-	mi := &file_mq_v1_broker_proto_msgTypes[89]
+	mi := &file_mq_v1_broker_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6078,7 +6203,7 @@ func (x *AlterQueueRequest) String() string {
 func (*AlterQueueRequest) ProtoMessage() {}
 
 func (x *AlterQueueRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_mq_v1_broker_proto_msgTypes[89]
+	mi := &file_mq_v1_broker_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6091,7 +6216,7 @@ func (x *AlterQueueRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AlterQueueRequest.ProtoReflect.Descriptor instead.
 func (*AlterQueueRequest) Descriptor() ([]byte, []int) {
-	return file_mq_v1_broker_proto_rawDescGZIP(), []int{89}
+	return file_mq_v1_broker_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *AlterQueueRequest) GetQueue() *Queue {
@@ -6132,7 +6257,7 @@ type AlterQueueResponse struct {
 
 func (x *AlterQueueResponse) Reset() {
 	*x = AlterQueueResponse{}
-	mi := &file_mq_v1_broker_proto_msgTypes[90]
+	mi := &file_mq_v1_broker_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6144,7 +6269,7 @@ func (x *AlterQueueResponse) String() string {
 func (*AlterQueueResponse) ProtoMessage() {}
 
 func (x *AlterQueueResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_mq_v1_broker_proto_msgTypes[90]
+	mi := &file_mq_v1_broker_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6157,7 +6282,7 @@ func (x *AlterQueueResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AlterQueueResponse.ProtoReflect.Descriptor instead.
 func (*AlterQueueResponse) Descriptor() ([]byte, []int) {
-	return file_mq_v1_broker_proto_rawDescGZIP(), []int{90}
+	return file_mq_v1_broker_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *AlterQueueResponse) GetChanged() int64 {
@@ -6517,7 +6642,21 @@ const file_mq_v1_broker_proto_rawDesc = "" +
 	"assignment\"*\n" +
 	"\x12DeleteGroupRequest\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\tR\x05group\"\x15\n" +
-	"\x13DeleteGroupResponse\"\x13\n" +
+	"\x13DeleteGroupResponse\"\xd9\x01\n" +
+	"\x15ConfigureGroupRequest\x12\x14\n" +
+	"\x05group\x18\x01 \x01(\tR\x05group\x127\n" +
+	"\x03set\x18\x02 \x03(\v2%.mq.v1.ConfigureGroupRequest.SetEntryR\x03set\x12\x14\n" +
+	"\x05reset\x18\x03 \x03(\tR\x05reset\x12#\n" +
+	"\rvalidate_only\x18\x04 \x01(\bR\fvalidateOnly\x1a6\n" +
+	"\bSetEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xb5\x01\n" +
+	"\x16ConfigureGroupResponse\x12D\n" +
+	"\aconfigs\x18\x01 \x03(\v2*.mq.v1.ConfigureGroupResponse.ConfigsEntryR\aconfigs\x12\x19\n" +
+	"\bqueue_id\x18\x02 \x01(\x04R\aqueueId\x1a:\n" +
+	"\fConfigsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x13\n" +
 	"\x11ListGroupsRequest\">\n" +
 	"\x12ListGroupsResponse\x12(\n" +
 	"\x06groups\x18\x01 \x03(\v2\x10.mq.v1.GroupInfoR\x06groups\"\x8a\x01\n" +
@@ -6679,7 +6818,7 @@ const file_mq_v1_broker_proto_rawDesc = "" +
 	"\aoffsets\x18\x03 \x03(\x03R\aoffsets\x12\x16\n" +
 	"\x06reason\x18\x04 \x01(\tR\x06reason\".\n" +
 	"\x12AlterQueueResponse\x12\x18\n" +
-	"\achanged\x18\x01 \x01(\x03R\achanged2\xf1\x0e\n" +
+	"\achanged\x18\x01 \x01(\x03R\achanged2\xc0\x0f\n" +
 	"\x06Broker\x12;\n" +
 	"\bMetadata\x12\x16.mq.v1.MetadataRequest\x1a\x17.mq.v1.MetadataResponse\x12<\n" +
 	"\aProduce\x12\x15.mq.v1.ProduceRequest\x1a\x16.mq.v1.ProduceResponse(\x010\x01\x122\n" +
@@ -6699,7 +6838,8 @@ const file_mq_v1_broker_proto_rawDesc = "" +
 	"\n" +
 	"ListGroups\x12\x18.mq.v1.ListGroupsRequest\x1a\x19.mq.v1.ListGroupsResponse\x12J\n" +
 	"\rDescribeGroup\x12\x1b.mq.v1.DescribeGroupRequest\x1a\x1c.mq.v1.DescribeGroupResponse\x12D\n" +
-	"\vDeleteGroup\x12\x19.mq.v1.DeleteGroupRequest\x1a\x1a.mq.v1.DeleteGroupResponse\x12D\n" +
+	"\vDeleteGroup\x12\x19.mq.v1.DeleteGroupRequest\x1a\x1a.mq.v1.DeleteGroupResponse\x12M\n" +
+	"\x0eConfigureGroup\x12\x1c.mq.v1.ConfigureGroupRequest\x1a\x1d.mq.v1.ConfigureGroupResponse\x12D\n" +
 	"\vCreateTopic\x12\x19.mq.v1.CreateTopicRequest\x1a\x1a.mq.v1.CreateTopicResponse\x12D\n" +
 	"\vDeleteTopic\x12\x19.mq.v1.DeleteTopicRequest\x1a\x1a.mq.v1.DeleteTopicResponse\x12A\n" +
 	"\n" +
@@ -6724,7 +6864,7 @@ func file_mq_v1_broker_proto_rawDescGZIP() []byte {
 	return file_mq_v1_broker_proto_rawDescData
 }
 
-var file_mq_v1_broker_proto_msgTypes = make([]protoimpl.MessageInfo, 94)
+var file_mq_v1_broker_proto_msgTypes = make([]protoimpl.MessageInfo, 98)
 var file_mq_v1_broker_proto_goTypes = []any{
 	(*TopicNames)(nil),              // 0: mq.v1.TopicNames
 	(*MetadataRequest)(nil),         // 1: mq.v1.MetadataRequest
@@ -6789,195 +6929,203 @@ var file_mq_v1_broker_proto_goTypes = []any{
 	(*GroupMember)(nil),             // 60: mq.v1.GroupMember
 	(*DeleteGroupRequest)(nil),      // 61: mq.v1.DeleteGroupRequest
 	(*DeleteGroupResponse)(nil),     // 62: mq.v1.DeleteGroupResponse
-	(*ListGroupsRequest)(nil),       // 63: mq.v1.ListGroupsRequest
-	(*ListGroupsResponse)(nil),      // 64: mq.v1.ListGroupsResponse
-	(*GroupInfo)(nil),               // 65: mq.v1.GroupInfo
-	(*DescribeClusterRequest)(nil),  // 66: mq.v1.DescribeClusterRequest
-	(*DescribeClusterResponse)(nil), // 67: mq.v1.DescribeClusterResponse
-	(*BrokerState)(nil),             // 68: mq.v1.BrokerState
-	(*RemoveBrokerRequest)(nil),     // 69: mq.v1.RemoveBrokerRequest
-	(*RemoveBrokerResponse)(nil),    // 70: mq.v1.RemoveBrokerResponse
-	(*TransferLeaderRequest)(nil),   // 71: mq.v1.TransferLeaderRequest
-	(*TransferLeaderResponse)(nil),  // 72: mq.v1.TransferLeaderResponse
-	(*MoveReplicaRequest)(nil),      // 73: mq.v1.MoveReplicaRequest
-	(*MoveReplicaResponse)(nil),     // 74: mq.v1.MoveReplicaResponse
-	(*TopicPartition)(nil),          // 75: mq.v1.TopicPartition
-	(*Error)(nil),                   // 76: mq.v1.Error
-	(*ErrorFacts)(nil),              // 77: mq.v1.ErrorFacts
-	(*Queue)(nil),                   // 78: mq.v1.Queue
-	(*QueuePolicy)(nil),             // 79: mq.v1.QueuePolicy
-	(*Acks)(nil),                    // 80: mq.v1.Acks
-	(*AcquireRequest)(nil),          // 81: mq.v1.AcquireRequest
-	(*AcquireResponse)(nil),         // 82: mq.v1.AcquireResponse
-	(*AwaitRecordsRequest)(nil),     // 83: mq.v1.AwaitRecordsRequest
-	(*AwaitRecordsResponse)(nil),    // 84: mq.v1.AwaitRecordsResponse
-	(*AvailableRecords)(nil),        // 85: mq.v1.AvailableRecords
-	(*DescribeQueueRequest)(nil),    // 86: mq.v1.DescribeQueueRequest
-	(*DescribeQueueResponse)(nil),   // 87: mq.v1.DescribeQueueResponse
-	(*QueuedRecord)(nil),            // 88: mq.v1.QueuedRecord
-	(*AlterQueueRequest)(nil),       // 89: mq.v1.AlterQueueRequest
-	(*AlterQueueResponse)(nil),      // 90: mq.v1.AlterQueueResponse
-	nil,                             // 91: mq.v1.TopicInfo.ConfigsEntry
-	nil,                             // 92: mq.v1.CreateTopicRequest.ConfigsEntry
-	nil,                             // 93: mq.v1.AlterTopicRequest.SetEntry
-	(*durationpb.Duration)(nil),     // 94: google.protobuf.Duration
+	(*ConfigureGroupRequest)(nil),   // 63: mq.v1.ConfigureGroupRequest
+	(*ConfigureGroupResponse)(nil),  // 64: mq.v1.ConfigureGroupResponse
+	(*ListGroupsRequest)(nil),       // 65: mq.v1.ListGroupsRequest
+	(*ListGroupsResponse)(nil),      // 66: mq.v1.ListGroupsResponse
+	(*GroupInfo)(nil),               // 67: mq.v1.GroupInfo
+	(*DescribeClusterRequest)(nil),  // 68: mq.v1.DescribeClusterRequest
+	(*DescribeClusterResponse)(nil), // 69: mq.v1.DescribeClusterResponse
+	(*BrokerState)(nil),             // 70: mq.v1.BrokerState
+	(*RemoveBrokerRequest)(nil),     // 71: mq.v1.RemoveBrokerRequest
+	(*RemoveBrokerResponse)(nil),    // 72: mq.v1.RemoveBrokerResponse
+	(*TransferLeaderRequest)(nil),   // 73: mq.v1.TransferLeaderRequest
+	(*TransferLeaderResponse)(nil),  // 74: mq.v1.TransferLeaderResponse
+	(*MoveReplicaRequest)(nil),      // 75: mq.v1.MoveReplicaRequest
+	(*MoveReplicaResponse)(nil),     // 76: mq.v1.MoveReplicaResponse
+	(*TopicPartition)(nil),          // 77: mq.v1.TopicPartition
+	(*Error)(nil),                   // 78: mq.v1.Error
+	(*ErrorFacts)(nil),              // 79: mq.v1.ErrorFacts
+	(*Queue)(nil),                   // 80: mq.v1.Queue
+	(*QueuePolicy)(nil),             // 81: mq.v1.QueuePolicy
+	(*Acks)(nil),                    // 82: mq.v1.Acks
+	(*AcquireRequest)(nil),          // 83: mq.v1.AcquireRequest
+	(*AcquireResponse)(nil),         // 84: mq.v1.AcquireResponse
+	(*AwaitRecordsRequest)(nil),     // 85: mq.v1.AwaitRecordsRequest
+	(*AwaitRecordsResponse)(nil),    // 86: mq.v1.AwaitRecordsResponse
+	(*AvailableRecords)(nil),        // 87: mq.v1.AvailableRecords
+	(*DescribeQueueRequest)(nil),    // 88: mq.v1.DescribeQueueRequest
+	(*DescribeQueueResponse)(nil),   // 89: mq.v1.DescribeQueueResponse
+	(*QueuedRecord)(nil),            // 90: mq.v1.QueuedRecord
+	(*AlterQueueRequest)(nil),       // 91: mq.v1.AlterQueueRequest
+	(*AlterQueueResponse)(nil),      // 92: mq.v1.AlterQueueResponse
+	nil,                             // 93: mq.v1.TopicInfo.ConfigsEntry
+	nil,                             // 94: mq.v1.CreateTopicRequest.ConfigsEntry
+	nil,                             // 95: mq.v1.AlterTopicRequest.SetEntry
+	nil,                             // 96: mq.v1.ConfigureGroupRequest.SetEntry
+	nil,                             // 97: mq.v1.ConfigureGroupResponse.ConfigsEntry
+	(*durationpb.Duration)(nil),     // 98: google.protobuf.Duration
 }
 var file_mq_v1_broker_proto_depIdxs = []int32{
 	0,   // 0: mq.v1.MetadataRequest.topics:type_name -> mq.v1.TopicNames
 	3,   // 1: mq.v1.MetadataResponse.brokers:type_name -> mq.v1.BrokerInfo
 	4,   // 2: mq.v1.MetadataResponse.topics:type_name -> mq.v1.TopicInfo
 	6,   // 3: mq.v1.TopicInfo.partitions:type_name -> mq.v1.PartitionInfo
-	91,  // 4: mq.v1.TopicInfo.configs:type_name -> mq.v1.TopicInfo.ConfigsEntry
-	76,  // 5: mq.v1.TopicInfo.error:type_name -> mq.v1.Error
+	93,  // 4: mq.v1.TopicInfo.configs:type_name -> mq.v1.TopicInfo.ConfigsEntry
+	78,  // 5: mq.v1.TopicInfo.error:type_name -> mq.v1.Error
 	5,   // 6: mq.v1.TopicInfo.settings:type_name -> mq.v1.TopicSettings
-	76,  // 7: mq.v1.PartitionInfo.error:type_name -> mq.v1.Error
-	92,  // 8: mq.v1.CreateTopicRequest.configs:type_name -> mq.v1.CreateTopicRequest.ConfigsEntry
+	78,  // 7: mq.v1.PartitionInfo.error:type_name -> mq.v1.Error
+	94,  // 8: mq.v1.CreateTopicRequest.configs:type_name -> mq.v1.CreateTopicRequest.ConfigsEntry
 	4,   // 9: mq.v1.CreateTopicResponse.topic:type_name -> mq.v1.TopicInfo
-	93,  // 10: mq.v1.AlterTopicRequest.set:type_name -> mq.v1.AlterTopicRequest.SetEntry
+	95,  // 10: mq.v1.AlterTopicRequest.set:type_name -> mq.v1.AlterTopicRequest.SetEntry
 	4,   // 11: mq.v1.AlterTopicResponse.topic:type_name -> mq.v1.TopicInfo
 	4,   // 12: mq.v1.AddPartitionsResponse.topic:type_name -> mq.v1.TopicInfo
 	16,  // 13: mq.v1.TrimTopicRequest.partitions:type_name -> mq.v1.TrimPartition
-	75,  // 14: mq.v1.TrimPartition.topic_partition:type_name -> mq.v1.TopicPartition
+	77,  // 14: mq.v1.TrimPartition.topic_partition:type_name -> mq.v1.TopicPartition
 	18,  // 15: mq.v1.TrimTopicResponse.partitions:type_name -> mq.v1.TrimResult
-	75,  // 16: mq.v1.TrimResult.topic_partition:type_name -> mq.v1.TopicPartition
-	76,  // 17: mq.v1.TrimResult.error:type_name -> mq.v1.Error
-	94,  // 18: mq.v1.ProduceRequest.timeout:type_name -> google.protobuf.Duration
+	77,  // 16: mq.v1.TrimResult.topic_partition:type_name -> mq.v1.TopicPartition
+	78,  // 17: mq.v1.TrimResult.error:type_name -> mq.v1.Error
+	98,  // 18: mq.v1.ProduceRequest.timeout:type_name -> google.protobuf.Duration
 	20,  // 19: mq.v1.ProduceRequest.partitions:type_name -> mq.v1.ProducePartition
-	75,  // 20: mq.v1.ProducePartition.topic_partition:type_name -> mq.v1.TopicPartition
-	76,  // 21: mq.v1.ProduceResponse.error:type_name -> mq.v1.Error
+	77,  // 20: mq.v1.ProducePartition.topic_partition:type_name -> mq.v1.TopicPartition
+	78,  // 21: mq.v1.ProduceResponse.error:type_name -> mq.v1.Error
 	22,  // 22: mq.v1.ProduceResponse.partitions:type_name -> mq.v1.ProduceResult
-	75,  // 23: mq.v1.ProduceResult.topic_partition:type_name -> mq.v1.TopicPartition
-	76,  // 24: mq.v1.ProduceResult.error:type_name -> mq.v1.Error
+	77,  // 23: mq.v1.ProduceResult.topic_partition:type_name -> mq.v1.TopicPartition
+	78,  // 24: mq.v1.ProduceResult.error:type_name -> mq.v1.Error
 	23,  // 25: mq.v1.ProduceResult.duplicates:type_name -> mq.v1.Duplicate
-	94,  // 26: mq.v1.FetchRequest.max_wait:type_name -> google.protobuf.Duration
+	98,  // 26: mq.v1.FetchRequest.max_wait:type_name -> google.protobuf.Duration
 	27,  // 27: mq.v1.FetchRequest.partitions:type_name -> mq.v1.FetchPartition
-	75,  // 28: mq.v1.FetchPartition.topic_partition:type_name -> mq.v1.TopicPartition
+	77,  // 28: mq.v1.FetchPartition.topic_partition:type_name -> mq.v1.TopicPartition
 	28,  // 29: mq.v1.FetchPartition.read:type_name -> mq.v1.BatchEnd
 	30,  // 30: mq.v1.FetchResponse.partitions:type_name -> mq.v1.FetchResult
-	75,  // 31: mq.v1.FetchResult.topic_partition:type_name -> mq.v1.TopicPartition
+	77,  // 31: mq.v1.FetchResult.topic_partition:type_name -> mq.v1.TopicPartition
 	32,  // 32: mq.v1.FetchResult.aborted:type_name -> mq.v1.AbortedTxn
-	76,  // 33: mq.v1.FetchResult.error:type_name -> mq.v1.Error
+	78,  // 33: mq.v1.FetchResult.error:type_name -> mq.v1.Error
 	31,  // 34: mq.v1.FetchResult.diverging:type_name -> mq.v1.EpochEnd
 	34,  // 35: mq.v1.ListOffsetsRequest.partitions:type_name -> mq.v1.ListOffsetsPartition
-	75,  // 36: mq.v1.ListOffsetsPartition.topic_partition:type_name -> mq.v1.TopicPartition
+	77,  // 36: mq.v1.ListOffsetsPartition.topic_partition:type_name -> mq.v1.TopicPartition
 	36,  // 37: mq.v1.ListOffsetsResponse.partitions:type_name -> mq.v1.ListOffsetsResult
-	75,  // 38: mq.v1.ListOffsetsResult.topic_partition:type_name -> mq.v1.TopicPartition
-	76,  // 39: mq.v1.ListOffsetsResult.error:type_name -> mq.v1.Error
+	77,  // 38: mq.v1.ListOffsetsResult.topic_partition:type_name -> mq.v1.TopicPartition
+	78,  // 39: mq.v1.ListOffsetsResult.error:type_name -> mq.v1.Error
 	38,  // 40: mq.v1.EpochEndsRequest.partitions:type_name -> mq.v1.EpochEndsPartition
-	75,  // 41: mq.v1.EpochEndsPartition.topic_partition:type_name -> mq.v1.TopicPartition
+	77,  // 41: mq.v1.EpochEndsPartition.topic_partition:type_name -> mq.v1.TopicPartition
 	40,  // 42: mq.v1.EpochEndsResponse.partitions:type_name -> mq.v1.EpochEndsResult
-	75,  // 43: mq.v1.EpochEndsResult.topic_partition:type_name -> mq.v1.TopicPartition
-	76,  // 44: mq.v1.EpochEndsResult.error:type_name -> mq.v1.Error
+	77,  // 43: mq.v1.EpochEndsResult.topic_partition:type_name -> mq.v1.TopicPartition
+	78,  // 44: mq.v1.EpochEndsResult.error:type_name -> mq.v1.Error
 	0,   // 45: mq.v1.DescribeLogsRequest.topics:type_name -> mq.v1.TopicNames
 	43,  // 46: mq.v1.DescribeLogsResponse.logs:type_name -> mq.v1.LogInfo
-	75,  // 47: mq.v1.LogInfo.topic_partition:type_name -> mq.v1.TopicPartition
-	76,  // 48: mq.v1.LogInfo.error:type_name -> mq.v1.Error
+	77,  // 47: mq.v1.LogInfo.topic_partition:type_name -> mq.v1.TopicPartition
+	78,  // 48: mq.v1.LogInfo.error:type_name -> mq.v1.Error
 	45,  // 49: mq.v1.CommitOffsetsRequest.offsets:type_name -> mq.v1.OffsetCommit
-	75,  // 50: mq.v1.OffsetCommit.topic_partition:type_name -> mq.v1.TopicPartition
+	77,  // 50: mq.v1.OffsetCommit.topic_partition:type_name -> mq.v1.TopicPartition
 	47,  // 51: mq.v1.CommitOffsetsResponse.results:type_name -> mq.v1.CommitResult
-	75,  // 52: mq.v1.CommitResult.topic_partition:type_name -> mq.v1.TopicPartition
-	76,  // 53: mq.v1.CommitResult.error:type_name -> mq.v1.Error
+	77,  // 52: mq.v1.CommitResult.topic_partition:type_name -> mq.v1.TopicPartition
+	78,  // 53: mq.v1.CommitResult.error:type_name -> mq.v1.Error
 	49,  // 54: mq.v1.FetchOffsetsRequest.partitions:type_name -> mq.v1.TopicPartitions
-	75,  // 55: mq.v1.TopicPartitions.list:type_name -> mq.v1.TopicPartition
+	77,  // 55: mq.v1.TopicPartitions.list:type_name -> mq.v1.TopicPartition
 	51,  // 56: mq.v1.FetchOffsetsResponse.offsets:type_name -> mq.v1.CommittedOffset
-	75,  // 57: mq.v1.CommittedOffset.topic_partition:type_name -> mq.v1.TopicPartition
-	76,  // 58: mq.v1.CommittedOffset.error:type_name -> mq.v1.Error
-	75,  // 59: mq.v1.DeleteOffsetsRequest.partitions:type_name -> mq.v1.TopicPartition
+	77,  // 57: mq.v1.CommittedOffset.topic_partition:type_name -> mq.v1.TopicPartition
+	78,  // 58: mq.v1.CommittedOffset.error:type_name -> mq.v1.Error
+	77,  // 59: mq.v1.DeleteOffsetsRequest.partitions:type_name -> mq.v1.TopicPartition
 	47,  // 60: mq.v1.DeleteOffsetsResponse.results:type_name -> mq.v1.CommitResult
-	94,  // 61: mq.v1.GroupSubscription.session_timeout:type_name -> google.protobuf.Duration
-	94,  // 62: mq.v1.GroupSubscription.rebalance_timeout:type_name -> google.protobuf.Duration
+	98,  // 61: mq.v1.GroupSubscription.session_timeout:type_name -> google.protobuf.Duration
+	98,  // 62: mq.v1.GroupSubscription.rebalance_timeout:type_name -> google.protobuf.Duration
 	55,  // 63: mq.v1.GroupHeartbeatRequest.subscription:type_name -> mq.v1.GroupSubscription
 	54,  // 64: mq.v1.GroupHeartbeatRequest.owned:type_name -> mq.v1.PartitionsOfTopic
-	94,  // 65: mq.v1.GroupHeartbeatRequest.max_wait:type_name -> google.protobuf.Duration
-	94,  // 66: mq.v1.GroupHeartbeatResponse.interval:type_name -> google.protobuf.Duration
+	98,  // 65: mq.v1.GroupHeartbeatRequest.max_wait:type_name -> google.protobuf.Duration
+	98,  // 66: mq.v1.GroupHeartbeatResponse.interval:type_name -> google.protobuf.Duration
 	54,  // 67: mq.v1.GroupHeartbeatResponse.assignment:type_name -> mq.v1.PartitionsOfTopic
 	60,  // 68: mq.v1.DescribeGroupResponse.members:type_name -> mq.v1.GroupMember
 	55,  // 69: mq.v1.GroupMember.subscription:type_name -> mq.v1.GroupSubscription
 	54,  // 70: mq.v1.GroupMember.assigned:type_name -> mq.v1.PartitionsOfTopic
 	54,  // 71: mq.v1.GroupMember.target:type_name -> mq.v1.PartitionsOfTopic
 	54,  // 72: mq.v1.GroupMember.revoking:type_name -> mq.v1.PartitionsOfTopic
-	94,  // 73: mq.v1.GroupMember.heard:type_name -> google.protobuf.Duration
-	94,  // 74: mq.v1.GroupMember.expires:type_name -> google.protobuf.Duration
-	65,  // 75: mq.v1.ListGroupsResponse.groups:type_name -> mq.v1.GroupInfo
-	68,  // 76: mq.v1.DescribeClusterResponse.brokers:type_name -> mq.v1.BrokerState
-	3,   // 77: mq.v1.BrokerState.broker:type_name -> mq.v1.BrokerInfo
-	76,  // 78: mq.v1.BrokerState.error:type_name -> mq.v1.Error
-	75,  // 79: mq.v1.TransferLeaderRequest.topic_partition:type_name -> mq.v1.TopicPartition
-	75,  // 80: mq.v1.MoveReplicaRequest.topic_partition:type_name -> mq.v1.TopicPartition
-	77,  // 81: mq.v1.Error.facts:type_name -> mq.v1.ErrorFacts
-	75,  // 82: mq.v1.Queue.topic_partition:type_name -> mq.v1.TopicPartition
-	94,  // 83: mq.v1.QueuePolicy.lock_timeout:type_name -> google.protobuf.Duration
-	94,  // 84: mq.v1.QueuePolicy.backoff:type_name -> google.protobuf.Duration
-	94,  // 85: mq.v1.QueuePolicy.max_backoff:type_name -> google.protobuf.Duration
-	78,  // 86: mq.v1.AcquireRequest.queue:type_name -> mq.v1.Queue
-	79,  // 87: mq.v1.AcquireRequest.policy:type_name -> mq.v1.QueuePolicy
-	80,  // 88: mq.v1.AcquireRequest.acks:type_name -> mq.v1.Acks
-	54,  // 89: mq.v1.AwaitRecordsRequest.partitions:type_name -> mq.v1.PartitionsOfTopic
-	94,  // 90: mq.v1.AwaitRecordsRequest.max_wait:type_name -> google.protobuf.Duration
-	85,  // 91: mq.v1.AwaitRecordsResponse.partitions:type_name -> mq.v1.AvailableRecords
-	75,  // 92: mq.v1.AvailableRecords.topic_partition:type_name -> mq.v1.TopicPartition
-	78,  // 93: mq.v1.DescribeQueueRequest.queue:type_name -> mq.v1.Queue
-	88,  // 94: mq.v1.DescribeQueueResponse.records:type_name -> mq.v1.QueuedRecord
-	78,  // 95: mq.v1.AlterQueueRequest.queue:type_name -> mq.v1.Queue
-	1,   // 96: mq.v1.Broker.Metadata:input_type -> mq.v1.MetadataRequest
-	19,  // 97: mq.v1.Broker.Produce:input_type -> mq.v1.ProduceRequest
-	26,  // 98: mq.v1.Broker.Fetch:input_type -> mq.v1.FetchRequest
-	33,  // 99: mq.v1.Broker.ListOffsets:input_type -> mq.v1.ListOffsetsRequest
-	37,  // 100: mq.v1.Broker.EpochEnds:input_type -> mq.v1.EpochEndsRequest
-	66,  // 101: mq.v1.Broker.DescribeCluster:input_type -> mq.v1.DescribeClusterRequest
-	69,  // 102: mq.v1.Broker.RemoveBroker:input_type -> mq.v1.RemoveBrokerRequest
-	71,  // 103: mq.v1.Broker.TransferLeader:input_type -> mq.v1.TransferLeaderRequest
-	73,  // 104: mq.v1.Broker.MoveReplica:input_type -> mq.v1.MoveReplicaRequest
-	41,  // 105: mq.v1.Broker.DescribeLogs:input_type -> mq.v1.DescribeLogsRequest
-	24,  // 106: mq.v1.Broker.InitProducer:input_type -> mq.v1.InitProducerRequest
-	56,  // 107: mq.v1.Broker.GroupHeartbeat:input_type -> mq.v1.GroupHeartbeatRequest
-	44,  // 108: mq.v1.Broker.CommitOffsets:input_type -> mq.v1.CommitOffsetsRequest
-	48,  // 109: mq.v1.Broker.FetchOffsets:input_type -> mq.v1.FetchOffsetsRequest
-	52,  // 110: mq.v1.Broker.DeleteOffsets:input_type -> mq.v1.DeleteOffsetsRequest
-	63,  // 111: mq.v1.Broker.ListGroups:input_type -> mq.v1.ListGroupsRequest
-	58,  // 112: mq.v1.Broker.DescribeGroup:input_type -> mq.v1.DescribeGroupRequest
-	61,  // 113: mq.v1.Broker.DeleteGroup:input_type -> mq.v1.DeleteGroupRequest
-	7,   // 114: mq.v1.Broker.CreateTopic:input_type -> mq.v1.CreateTopicRequest
-	9,   // 115: mq.v1.Broker.DeleteTopic:input_type -> mq.v1.DeleteTopicRequest
-	11,  // 116: mq.v1.Broker.AlterTopic:input_type -> mq.v1.AlterTopicRequest
-	13,  // 117: mq.v1.Broker.AddPartitions:input_type -> mq.v1.AddPartitionsRequest
-	15,  // 118: mq.v1.Broker.TrimTopic:input_type -> mq.v1.TrimTopicRequest
-	81,  // 119: mq.v1.Broker.Acquire:input_type -> mq.v1.AcquireRequest
-	83,  // 120: mq.v1.Broker.AwaitRecords:input_type -> mq.v1.AwaitRecordsRequest
-	86,  // 121: mq.v1.Broker.DescribeQueue:input_type -> mq.v1.DescribeQueueRequest
-	89,  // 122: mq.v1.Broker.AlterQueue:input_type -> mq.v1.AlterQueueRequest
-	2,   // 123: mq.v1.Broker.Metadata:output_type -> mq.v1.MetadataResponse
-	21,  // 124: mq.v1.Broker.Produce:output_type -> mq.v1.ProduceResponse
-	29,  // 125: mq.v1.Broker.Fetch:output_type -> mq.v1.FetchResponse
-	35,  // 126: mq.v1.Broker.ListOffsets:output_type -> mq.v1.ListOffsetsResponse
-	39,  // 127: mq.v1.Broker.EpochEnds:output_type -> mq.v1.EpochEndsResponse
-	67,  // 128: mq.v1.Broker.DescribeCluster:output_type -> mq.v1.DescribeClusterResponse
-	70,  // 129: mq.v1.Broker.RemoveBroker:output_type -> mq.v1.RemoveBrokerResponse
-	72,  // 130: mq.v1.Broker.TransferLeader:output_type -> mq.v1.TransferLeaderResponse
-	74,  // 131: mq.v1.Broker.MoveReplica:output_type -> mq.v1.MoveReplicaResponse
-	42,  // 132: mq.v1.Broker.DescribeLogs:output_type -> mq.v1.DescribeLogsResponse
-	25,  // 133: mq.v1.Broker.InitProducer:output_type -> mq.v1.InitProducerResponse
-	57,  // 134: mq.v1.Broker.GroupHeartbeat:output_type -> mq.v1.GroupHeartbeatResponse
-	46,  // 135: mq.v1.Broker.CommitOffsets:output_type -> mq.v1.CommitOffsetsResponse
-	50,  // 136: mq.v1.Broker.FetchOffsets:output_type -> mq.v1.FetchOffsetsResponse
-	53,  // 137: mq.v1.Broker.DeleteOffsets:output_type -> mq.v1.DeleteOffsetsResponse
-	64,  // 138: mq.v1.Broker.ListGroups:output_type -> mq.v1.ListGroupsResponse
-	59,  // 139: mq.v1.Broker.DescribeGroup:output_type -> mq.v1.DescribeGroupResponse
-	62,  // 140: mq.v1.Broker.DeleteGroup:output_type -> mq.v1.DeleteGroupResponse
-	8,   // 141: mq.v1.Broker.CreateTopic:output_type -> mq.v1.CreateTopicResponse
-	10,  // 142: mq.v1.Broker.DeleteTopic:output_type -> mq.v1.DeleteTopicResponse
-	12,  // 143: mq.v1.Broker.AlterTopic:output_type -> mq.v1.AlterTopicResponse
-	14,  // 144: mq.v1.Broker.AddPartitions:output_type -> mq.v1.AddPartitionsResponse
-	17,  // 145: mq.v1.Broker.TrimTopic:output_type -> mq.v1.TrimTopicResponse
-	82,  // 146: mq.v1.Broker.Acquire:output_type -> mq.v1.AcquireResponse
-	84,  // 147: mq.v1.Broker.AwaitRecords:output_type -> mq.v1.AwaitRecordsResponse
-	87,  // 148: mq.v1.Broker.DescribeQueue:output_type -> mq.v1.DescribeQueueResponse
-	90,  // 149: mq.v1.Broker.AlterQueue:output_type -> mq.v1.AlterQueueResponse
-	123, // [123:150] is the sub-list for method output_type
-	96,  // [96:123] is the sub-list for method input_type
-	96,  // [96:96] is the sub-list for extension type_name
-	96,  // [96:96] is the sub-list for extension extendee
-	0,   // [0:96] is the sub-list for field type_name
+	98,  // 73: mq.v1.GroupMember.heard:type_name -> google.protobuf.Duration
+	98,  // 74: mq.v1.GroupMember.expires:type_name -> google.protobuf.Duration
+	96,  // 75: mq.v1.ConfigureGroupRequest.set:type_name -> mq.v1.ConfigureGroupRequest.SetEntry
+	97,  // 76: mq.v1.ConfigureGroupResponse.configs:type_name -> mq.v1.ConfigureGroupResponse.ConfigsEntry
+	67,  // 77: mq.v1.ListGroupsResponse.groups:type_name -> mq.v1.GroupInfo
+	70,  // 78: mq.v1.DescribeClusterResponse.brokers:type_name -> mq.v1.BrokerState
+	3,   // 79: mq.v1.BrokerState.broker:type_name -> mq.v1.BrokerInfo
+	78,  // 80: mq.v1.BrokerState.error:type_name -> mq.v1.Error
+	77,  // 81: mq.v1.TransferLeaderRequest.topic_partition:type_name -> mq.v1.TopicPartition
+	77,  // 82: mq.v1.MoveReplicaRequest.topic_partition:type_name -> mq.v1.TopicPartition
+	79,  // 83: mq.v1.Error.facts:type_name -> mq.v1.ErrorFacts
+	77,  // 84: mq.v1.Queue.topic_partition:type_name -> mq.v1.TopicPartition
+	98,  // 85: mq.v1.QueuePolicy.lock_timeout:type_name -> google.protobuf.Duration
+	98,  // 86: mq.v1.QueuePolicy.backoff:type_name -> google.protobuf.Duration
+	98,  // 87: mq.v1.QueuePolicy.max_backoff:type_name -> google.protobuf.Duration
+	80,  // 88: mq.v1.AcquireRequest.queue:type_name -> mq.v1.Queue
+	81,  // 89: mq.v1.AcquireRequest.policy:type_name -> mq.v1.QueuePolicy
+	82,  // 90: mq.v1.AcquireRequest.acks:type_name -> mq.v1.Acks
+	54,  // 91: mq.v1.AwaitRecordsRequest.partitions:type_name -> mq.v1.PartitionsOfTopic
+	98,  // 92: mq.v1.AwaitRecordsRequest.max_wait:type_name -> google.protobuf.Duration
+	87,  // 93: mq.v1.AwaitRecordsResponse.partitions:type_name -> mq.v1.AvailableRecords
+	77,  // 94: mq.v1.AvailableRecords.topic_partition:type_name -> mq.v1.TopicPartition
+	80,  // 95: mq.v1.DescribeQueueRequest.queue:type_name -> mq.v1.Queue
+	90,  // 96: mq.v1.DescribeQueueResponse.records:type_name -> mq.v1.QueuedRecord
+	80,  // 97: mq.v1.AlterQueueRequest.queue:type_name -> mq.v1.Queue
+	1,   // 98: mq.v1.Broker.Metadata:input_type -> mq.v1.MetadataRequest
+	19,  // 99: mq.v1.Broker.Produce:input_type -> mq.v1.ProduceRequest
+	26,  // 100: mq.v1.Broker.Fetch:input_type -> mq.v1.FetchRequest
+	33,  // 101: mq.v1.Broker.ListOffsets:input_type -> mq.v1.ListOffsetsRequest
+	37,  // 102: mq.v1.Broker.EpochEnds:input_type -> mq.v1.EpochEndsRequest
+	68,  // 103: mq.v1.Broker.DescribeCluster:input_type -> mq.v1.DescribeClusterRequest
+	71,  // 104: mq.v1.Broker.RemoveBroker:input_type -> mq.v1.RemoveBrokerRequest
+	73,  // 105: mq.v1.Broker.TransferLeader:input_type -> mq.v1.TransferLeaderRequest
+	75,  // 106: mq.v1.Broker.MoveReplica:input_type -> mq.v1.MoveReplicaRequest
+	41,  // 107: mq.v1.Broker.DescribeLogs:input_type -> mq.v1.DescribeLogsRequest
+	24,  // 108: mq.v1.Broker.InitProducer:input_type -> mq.v1.InitProducerRequest
+	56,  // 109: mq.v1.Broker.GroupHeartbeat:input_type -> mq.v1.GroupHeartbeatRequest
+	44,  // 110: mq.v1.Broker.CommitOffsets:input_type -> mq.v1.CommitOffsetsRequest
+	48,  // 111: mq.v1.Broker.FetchOffsets:input_type -> mq.v1.FetchOffsetsRequest
+	52,  // 112: mq.v1.Broker.DeleteOffsets:input_type -> mq.v1.DeleteOffsetsRequest
+	65,  // 113: mq.v1.Broker.ListGroups:input_type -> mq.v1.ListGroupsRequest
+	58,  // 114: mq.v1.Broker.DescribeGroup:input_type -> mq.v1.DescribeGroupRequest
+	61,  // 115: mq.v1.Broker.DeleteGroup:input_type -> mq.v1.DeleteGroupRequest
+	63,  // 116: mq.v1.Broker.ConfigureGroup:input_type -> mq.v1.ConfigureGroupRequest
+	7,   // 117: mq.v1.Broker.CreateTopic:input_type -> mq.v1.CreateTopicRequest
+	9,   // 118: mq.v1.Broker.DeleteTopic:input_type -> mq.v1.DeleteTopicRequest
+	11,  // 119: mq.v1.Broker.AlterTopic:input_type -> mq.v1.AlterTopicRequest
+	13,  // 120: mq.v1.Broker.AddPartitions:input_type -> mq.v1.AddPartitionsRequest
+	15,  // 121: mq.v1.Broker.TrimTopic:input_type -> mq.v1.TrimTopicRequest
+	83,  // 122: mq.v1.Broker.Acquire:input_type -> mq.v1.AcquireRequest
+	85,  // 123: mq.v1.Broker.AwaitRecords:input_type -> mq.v1.AwaitRecordsRequest
+	88,  // 124: mq.v1.Broker.DescribeQueue:input_type -> mq.v1.DescribeQueueRequest
+	91,  // 125: mq.v1.Broker.AlterQueue:input_type -> mq.v1.AlterQueueRequest
+	2,   // 126: mq.v1.Broker.Metadata:output_type -> mq.v1.MetadataResponse
+	21,  // 127: mq.v1.Broker.Produce:output_type -> mq.v1.ProduceResponse
+	29,  // 128: mq.v1.Broker.Fetch:output_type -> mq.v1.FetchResponse
+	35,  // 129: mq.v1.Broker.ListOffsets:output_type -> mq.v1.ListOffsetsResponse
+	39,  // 130: mq.v1.Broker.EpochEnds:output_type -> mq.v1.EpochEndsResponse
+	69,  // 131: mq.v1.Broker.DescribeCluster:output_type -> mq.v1.DescribeClusterResponse
+	72,  // 132: mq.v1.Broker.RemoveBroker:output_type -> mq.v1.RemoveBrokerResponse
+	74,  // 133: mq.v1.Broker.TransferLeader:output_type -> mq.v1.TransferLeaderResponse
+	76,  // 134: mq.v1.Broker.MoveReplica:output_type -> mq.v1.MoveReplicaResponse
+	42,  // 135: mq.v1.Broker.DescribeLogs:output_type -> mq.v1.DescribeLogsResponse
+	25,  // 136: mq.v1.Broker.InitProducer:output_type -> mq.v1.InitProducerResponse
+	57,  // 137: mq.v1.Broker.GroupHeartbeat:output_type -> mq.v1.GroupHeartbeatResponse
+	46,  // 138: mq.v1.Broker.CommitOffsets:output_type -> mq.v1.CommitOffsetsResponse
+	50,  // 139: mq.v1.Broker.FetchOffsets:output_type -> mq.v1.FetchOffsetsResponse
+	53,  // 140: mq.v1.Broker.DeleteOffsets:output_type -> mq.v1.DeleteOffsetsResponse
+	66,  // 141: mq.v1.Broker.ListGroups:output_type -> mq.v1.ListGroupsResponse
+	59,  // 142: mq.v1.Broker.DescribeGroup:output_type -> mq.v1.DescribeGroupResponse
+	62,  // 143: mq.v1.Broker.DeleteGroup:output_type -> mq.v1.DeleteGroupResponse
+	64,  // 144: mq.v1.Broker.ConfigureGroup:output_type -> mq.v1.ConfigureGroupResponse
+	8,   // 145: mq.v1.Broker.CreateTopic:output_type -> mq.v1.CreateTopicResponse
+	10,  // 146: mq.v1.Broker.DeleteTopic:output_type -> mq.v1.DeleteTopicResponse
+	12,  // 147: mq.v1.Broker.AlterTopic:output_type -> mq.v1.AlterTopicResponse
+	14,  // 148: mq.v1.Broker.AddPartitions:output_type -> mq.v1.AddPartitionsResponse
+	17,  // 149: mq.v1.Broker.TrimTopic:output_type -> mq.v1.TrimTopicResponse
+	84,  // 150: mq.v1.Broker.Acquire:output_type -> mq.v1.AcquireResponse
+	86,  // 151: mq.v1.Broker.AwaitRecords:output_type -> mq.v1.AwaitRecordsResponse
+	89,  // 152: mq.v1.Broker.DescribeQueue:output_type -> mq.v1.DescribeQueueResponse
+	92,  // 153: mq.v1.Broker.AlterQueue:output_type -> mq.v1.AlterQueueResponse
+	126, // [126:154] is the sub-list for method output_type
+	98,  // [98:126] is the sub-list for method input_type
+	98,  // [98:98] is the sub-list for extension type_name
+	98,  // [98:98] is the sub-list for extension extendee
+	0,   // [0:98] is the sub-list for field type_name
 }
 
 func init() { file_mq_v1_broker_proto_init() }
@@ -6995,7 +7143,7 @@ func file_mq_v1_broker_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_mq_v1_broker_proto_rawDesc), len(file_mq_v1_broker_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   94,
+			NumMessages:   98,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -11,6 +11,7 @@ func memberMethods() []Method {
 	return []Method{
 		serve("GroupHeartbeat", api.Broker.GroupHeartbeat, decodeGroupHeartbeatRequest, encodeGroupHeartbeatResponse),
 		serve("DescribeGroup", api.Broker.DescribeGroup, decodeDescribeGroupRequest, encodeDescribeGroupResponse),
+		serve("ConfigureGroup", api.Broker.ConfigureGroup, decodeConfigureGroupRequest, encodeConfigureGroupResponse),
 		serve("DeleteGroup", api.Broker.DeleteGroup, decodeDeleteGroupRequest, encodeEmpty[api.DeleteGroupResponse, mqpb.DeleteGroupResponse]),
 	}
 }
@@ -119,6 +120,26 @@ func encodeDeleteGroupRequest(q *api.DeleteGroupRequest) *mqpb.DeleteGroupReques
 
 func decodeDeleteGroupRequest(_ *checker, m *mqpb.DeleteGroupRequest) *api.DeleteGroupRequest {
 	return &api.DeleteGroupRequest{Group: m.GetGroup()}
+}
+
+func (c *Calls) ConfigureGroup(ctx context.Context, q *api.ConfigureGroupRequest) (*api.ConfigureGroupResponse, error) {
+	return call(ctx, c, "ConfigureGroup", Admin, q, encodeConfigureGroupRequest, decodeConfigureGroupResponse)
+}
+
+func encodeConfigureGroupRequest(q *api.ConfigureGroupRequest) *mqpb.ConfigureGroupRequest {
+	return &mqpb.ConfigureGroupRequest{Group: q.Group, Set: q.Set, Reset_: q.Reset, ValidateOnly: q.ValidateOnly}
+}
+
+func decodeConfigureGroupRequest(_ *checker, m *mqpb.ConfigureGroupRequest) *api.ConfigureGroupRequest {
+	return &api.ConfigureGroupRequest{Group: m.GetGroup(), Set: m.GetSet(), Reset: m.GetReset_(), ValidateOnly: m.GetValidateOnly()}
+}
+
+func encodeConfigureGroupResponse(a *api.ConfigureGroupResponse) *mqpb.ConfigureGroupResponse {
+	return &mqpb.ConfigureGroupResponse{Configs: a.Configs, QueueId: a.QueueID}
+}
+
+func decodeConfigureGroupResponse(_ *checker, m *mqpb.ConfigureGroupResponse) *api.ConfigureGroupResponse {
+	return &api.ConfigureGroupResponse{Configs: m.GetConfigs(), QueueID: m.GetQueueId()}
 }
 
 func encodeSubscription(s *api.GroupSubscription) *mqpb.GroupSubscription {
