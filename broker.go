@@ -113,7 +113,7 @@ func (b *Broker) open(ctx context.Context) (err error) {
 	}
 	if b.forKafka != nil {
 		b.kafka = kafka.Serve(b.node, kafka.Config{
-			Listener: b.forKafka, TLS: cfg.TLS, BrokerID: cfg.ID, Rack: cfg.Rack, Logger: cfg.Logger,
+			Listener: b.forKafka, Router: b.route, TLS: cfg.TLS, BrokerID: cfg.ID, Rack: cfg.Rack, Logger: cfg.Logger,
 			MaxRequestBytes: 2 * topic.MaxBatchBytes, MaxReceivingBytes: max(b.node.InFlightLimit(), 4*topic.MaxBatchBytes),
 			MaxAnswerBytes: b.node.InFlightLimit(), MaxConnections: cfg.MaxConnections,
 		})

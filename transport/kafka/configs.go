@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/raftmq/mq/internal/api"
+	"github.com/raftmq/mq/internal/group"
 	"github.com/raftmq/mq/internal/mqerr"
 	"github.com/raftmq/mq/internal/topic"
 )
@@ -71,7 +72,7 @@ func supportedConfigs(configs map[string]string) (map[string]string, error) {
 	return out, nil
 }
 
-// config is a config of a topic or a broker.
+// config is a config of a topic, a group or a broker.
 type config struct {
 	name, value string
 	given       bool // by a user
@@ -98,6 +99,17 @@ func topicConfigs(t *api.TopicInfo) []config {
 	return out
 }
 
+// groupConfigs returns all configs of a group, by name.
+func groupConfigs(set map[string]string) (out []config) {
+	all := group.DefaultConfigs()
+	maps.Copy(all, set)
+	for _, name := range slices.Sorted(maps.Keys(all)) {
+		_, given := set[name]
+		out = append(out, config{name: name, value: all[name], given: given})
+	}
+	return out
+}
+
 // brokerConfigs has configs of brokers that tools read.
 func brokerConfigs(id string) []config {
 	return []config{
@@ -110,6 +122,8 @@ func brokerConfigs(id string) []config {
 }
 
 func (s *Server) describeConfigs(ctx context.Context, _ *client, q *kmsg.DescribeConfigsRequest) kmsg.Response {
+	forward, cancel := context.WithTimeout(ctx, forwardTimeout)
+	defer cancel()
 	answer := &kmsg.DescribeConfigsResponse{}
 	type resource struct {
 		kind kmsg.ConfigResourceType
@@ -127,7 +141,12 @@ func (s *Server) describeConfigs(ctx context.Context, _ *client, q *kmsg.Describ
 			}
 		case kmsg.ConfigResourceTypeBroker:
 			configs = brokerConfigs(r.ResourceName)
-		default: // groups, clients and loggers have none
+		case kmsg.ConfigResourceTypeGroupConfig:
+			var g *api.ConfigureGroupResponse
+			if g, err = s.configureGroup(forward, &api.ConfigureGroupRequest{Group: r.ResourceName}); err == nil {
+				configs = groupConfigs(g.Configs)
+			}
+		default: // clients and loggers have none
 		}
 		out.ErrorCode, out.ErrorMessage = codeOf(err), messageOf(err)
 		for _, c := range configs {
@@ -146,6 +165,9 @@ func encodeConfig(c *config, of kmsg.ConfigResourceType) kmsg.DescribeConfigsRes
 	if of == kmsg.ConfigResourceTypeBroker {
 		out.IsDefault, out.Source = false, kmsg.ConfigSourceStaticBrokerConfig
 	}
+	if of == kmsg.ConfigResourceTypeGroupConfig && c.given {
+		out.Source = kmsg.ConfigSourceGroupConfig
+	}
 	out.ConfigType = configType(c)
 	return out
 }
@@ -158,7 +180,7 @@ func configType(c *config) kmsg.ConfigType {
 		return kmsg.ConfigTypeList
 	case strings.HasSuffix(c.name, ".ratio"):
 		return kmsg.ConfigTypeDouble
-	case strings.HasSuffix(c.name, ".type"):
+	case strings.HasSuffix(c.name, ".type") || strings.HasSuffix(c.name, ".reset"):
 		return kmsg.ConfigTypeString
 	}
 	return kmsg.ConfigTypeLong
@@ -191,13 +213,19 @@ func (s *Server) alterConfigs(ctx context.Context, _ *client, q *kmsg.AlterConfi
 	return answer
 }
 
-// incrementalAlterConfigs changes some configs of topics. KIP-339.
+// incrementalAlterConfigs changes some configs of topics and groups. KIP-339.
 func (s *Server) incrementalAlterConfigs(ctx context.Context, _ *client, q *kmsg.IncrementalAlterConfigsRequest) kmsg.Response {
+	forward, cancel := context.WithTimeout(ctx, forwardTimeout)
+	defer cancel()
 	answer := &kmsg.IncrementalAlterConfigsResponse{}
 	for _, r := range q.Resources {
 		set := make(map[string]string)
 		var reset []string
-		_, err := s.topicToAlter(ctx, r.ResourceType, r.ResourceName)
+		var err error
+		isGroup := r.ResourceType == kmsg.ConfigResourceTypeGroupConfig
+		if !isGroup {
+			_, err = s.topicToAlter(ctx, r.ResourceType, r.ResourceName)
+		}
 		for _, c := range r.Configs {
 			switch {
 			case c.Op == kmsg.IncrementalAlterConfigOpDelete:
@@ -208,7 +236,9 @@ func (s *Server) incrementalAlterConfigs(ctx context.Context, _ *client, q *kmsg
 				err = fmt.Errorf("%w: config %s can only be set or deleted", mqerr.ErrInvalidRequest, c.Name)
 			}
 		}
-		if err == nil {
+		if err == nil && isGroup {
+			_, err = s.configureGroup(forward, &api.ConfigureGroupRequest{Group: r.ResourceName, Set: set, Reset: reset, ValidateOnly: q.ValidateOnly})
+		} else if err == nil {
 			err = s.alterTopic(ctx, r.ResourceName, set, reset, q.ValidateOnly)
 		}
 		answer.Resources = append(answer.Resources, kmsg.IncrementalAlterConfigsResponseResource{
@@ -220,7 +250,7 @@ func (s *Server) incrementalAlterConfigs(ctx context.Context, _ *client, q *kmsg
 
 func (s *Server) topicToAlter(ctx context.Context, kind kmsg.ConfigResourceType, name string) (*api.TopicInfo, error) {
 	if kind != kmsg.ConfigResourceTypeTopic {
-		return nil, fmt.Errorf("%w: only the configs of topics can be changed", mqerr.ErrInvalidRequest)
+		return nil, fmt.Errorf("%w: only the configs of topics can be changed, and those of groups with IncrementalAlterConfigs", mqerr.ErrInvalidRequest)
 	}
 	return s.topic(ctx, &name, [16]byte{})
 }

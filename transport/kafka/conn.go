@@ -19,6 +19,7 @@ import (
 
 	"github.com/raftmq/mq/internal/api"
 	"github.com/raftmq/mq/internal/mqerr"
+	"github.com/raftmq/mq/transport/internal/answers"
 )
 
 const (
@@ -105,6 +106,7 @@ func newConn(s *Server, raw net.Conn) *conn {
 	}
 	c.from.refused = new(refusals)
 	c.from.preferred = make(map[api.TopicPartition]time.Time)
+	c.from.shares = make(shareSessions)
 	c.from.host, _, _ = net.SplitHostPort(raw.RemoteAddr().String())
 	c.gone, c.leave = context.WithCancel(context.Background())
 	return c
@@ -123,6 +125,9 @@ func (c *conn) run() {
 	c.leave()
 	c.resetOnCrash(false)
 	_ = c.Conn.Close()
+	for _, session := range c.from.shares {
+		c.from.shares.close(session)
+	}
 }
 
 // resetOnCrash sets whether the operating system resets the connection if the process dies. It is on
@@ -171,7 +176,8 @@ func (c *conn) read() {
 			}
 			return
 		}
-		isFetch := binary.BigEndian.Uint16(request) == fetchKey
+		key := binary.BigEndian.Uint16(request)
+		isFetch := key == fetchKey || key == shareFetchKey
 		if next != nil && !isFetch {
 			close(next)
 		}
@@ -395,7 +401,7 @@ func (c *conn) write() {
 				err = c.encode(a, &parts)
 			}
 			large := 0
-			if _, counted := a.body.(*fetchResponse); !counted {
+			if memoryOf(a.body) == nil {
 				a.body = nil // it needs more memory than the encoded answer
 				if cap(parts.small) > keptBuffer {
 					large = cap(parts.small)
@@ -418,13 +424,24 @@ func (c *conn) write() {
 			answered = true
 			c.resetOnCrash(false)
 		}
-		if f, ok := a.body.(*fetchResponse); ok {
-			f.memory.Reuse()
-			f.memory.Free()
+		if memory := memoryOf(a.body); memory != nil {
+			memory.Reuse()
+			memory.Free()
 		}
 		a.body = nil // the connection keeps its last answer
 		close(a.sent)
 	}
+}
+
+// memoryOf returns the memory of an answer with records, and nil for other answers.
+func memoryOf(body kmsg.Response) *answers.Answer {
+	switch body := body.(type) {
+	case *fetchResponse:
+		return body.memory
+	case *shareFetchResponse:
+		return body.memory
+	}
+	return nil
 }
 
 // encode encodes an answer with its size and header.

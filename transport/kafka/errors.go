@@ -21,6 +21,9 @@ const (
 	codeUnknownProducerID        int16 = 59
 	codeFetchSessionNotFound     int16 = 70
 	codeMemberIDRequired         int16 = 79
+	codeShareSessionNotFound     int16 = 122
+	codeInvalidShareSessionEpoch int16 = 123
+	codeShareSessionLimit        int16 = 133
 	codeTransactionsNotSupported       = codeInvalidTransactionalID
 )
 
@@ -70,6 +73,7 @@ var codes = map[*mqerr.Error]int16{
 	mqerr.ErrOutOfOrderSequence:       45,
 	mqerr.ErrProducerFenced:           90,
 	mqerr.ErrCorruptLog:               56,
+	mqerr.ErrLockLost:                 121,
 	mqerr.ErrInternal:                 codeUnknown,
 }
 
@@ -98,6 +102,43 @@ func fetchCode(err error, byID bool, id [16]byte) int16 {
 	default:
 		return code
 	}
+}
+
+// sessionCode returns the code for an error that concerns a whole request of a share session.
+func sessionCode(err error) int16 {
+	switch {
+	case errors.Is(err, errNoSession):
+		return codeShareSessionNotFound
+	case errors.Is(err, errSessionEpoch):
+		return codeInvalidShareSessionEpoch
+	case errors.Is(err, errSessionLimit):
+		return codeShareSessionLimit
+	}
+	return codeOf(err)
+}
+
+// shareFetchCode returns the code for the error of a partition in a share fetch. Java consumers fail
+// after most other codes.
+func shareFetchCode(err error) int16 {
+	switch code := codeOf(err); code {
+	case codeNone, codes[mqerr.ErrUnknownTopicOrPartition], codes[mqerr.ErrUnknownTopicID], codes[mqerr.ErrDiskFull], codes[mqerr.ErrCorruptBatch]:
+		return code
+	}
+	if temporary(mqerr.ForWire(err)) || errors.Is(err, mqerr.ErrUnknownMember) {
+		return codes[mqerr.ErrNotLeader]
+	}
+	return codeUnknown
+}
+
+// ackCode returns the code for the error of acknowledgements.
+func ackCode(err error) int16 {
+	switch code := codeOf(err); code {
+	case codes[mqerr.ErrLockLost], codes[mqerr.ErrInvalidRequest], codes[mqerr.ErrTimeout]:
+		return code
+	case codes[mqerr.ErrUnknownMember]: // the group was deleted
+		return codes[mqerr.ErrLockLost]
+	}
+	return shareFetchCode(err)
 }
 
 // coordinatorCode returns the code for an error of a request about a group. Clients do not repeat

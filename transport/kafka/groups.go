@@ -32,6 +32,9 @@ func (s *Server) listGroups(ctx context.Context, _ *client, q *kmsg.ListGroupsRe
 	}
 	for _, g := range res.Groups {
 		out := kmsg.ListGroupsResponseGroup{Group: g.Group, ProtocolType: protocolType(g.Type, g.ProtocolType), GroupState: stateOf(g.State, g.Type), GroupType: string(cmp.Or(g.Type, api.GroupClassic))}
+		if g.Type == api.GroupQueue {
+			out.GroupType = shareProtocol
+		}
 		if matches(q.StatesFilter, out.GroupState) && matches(q.TypesFilter, out.GroupType) {
 			answer.Groups = append(answer.Groups, out)
 		}
@@ -56,6 +59,9 @@ func stateOf(state api.GroupState, kind api.GroupType) string {
 func protocolType(kind api.GroupType, classic string) string {
 	if kind == api.GroupConsumer {
 		return consumerProtocol
+	}
+	if kind == api.GroupQueue {
+		return shareProtocol
 	}
 	return classic
 }

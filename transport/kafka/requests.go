@@ -49,6 +49,12 @@ func requests() []request {
 		now(0, 5, "s 4 s s@3+ s@5+ s@5+ [s b]", kmsg.NewPtrSyncGroupRequest, (*Server).syncGroup),
 		now(0, 4, "s 4 s s@3+", kmsg.NewPtrHeartbeatRequest, (*Server).heartbeat),
 		now(0, 5, "s s@0-2 [s s s@5+]@3+", kmsg.NewPtrLeaveGroupRequest, (*Server).leaveGroup),
+
+		now(1, 1, "s s 4 s s*", kmsg.NewPtrShareGroupHeartbeatRequest, (*Server).shareGroupHeartbeat),
+		now(1, 1, "s* 1", kmsg.NewPtrShareGroupDescribeRequest, (*Server).shareGroupDescribe),
+		now(1, 2, "s s 4 4 4 4 4 4 1@2+ 1@2+ [16 [4 [8 8 1*]]] [16 4*]", kmsg.NewPtrShareFetchRequest, (*Server).shareFetch),
+		now(1, 2, "s s 4 1@2+ [16 [4 [8 8 1*]]]", kmsg.NewPtrShareAcknowledgeRequest, (*Server).shareAcknowledge),
+		now(0, 1, "[s [s 4*]]", kmsg.NewPtrDescribeShareGroupOffsetsRequest, (*Server).describeShareGroupOffsets),
 	}
 }
 
@@ -81,6 +87,7 @@ type client struct {
 	next <-chan struct{}
 
 	refused *refusals
+	shares  shareSessions
 }
 
 // now is a request whose handler returns the answer. The handler may wait; the next request of the

@@ -9,10 +9,12 @@ import (
 	"log/slog"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/raftmq/mq/internal/api"
 	"github.com/raftmq/mq/internal/mqerr"
+	"github.com/raftmq/mq/internal/route"
 	"github.com/raftmq/mq/transport/internal/answers"
 )
 
@@ -20,6 +22,8 @@ import (
 type Config struct {
 	// Listener accepts the connections. The Server closes it.
 	Listener net.Listener
+	// Router reaches the other brokers, for the configs and offsets of share groups.
+	Router *route.Router
 	// TLS makes TLS mandatory.
 	TLS *tls.Config
 	// BrokerID is the id of the broker in the metadata.
@@ -69,7 +73,11 @@ type Server struct {
 
 	draining context.Context // ends when Shutdown begins
 	drain    context.CancelCauseFunc
+	aborted  context.Context // ends when Shutdown stops waiting for answers
+	abort    context.CancelFunc
 	running  sync.WaitGroup // accept, and the goroutines of the connections
+
+	sharePartitions atomic.Int64 // of all share sessions
 
 	mu struct {
 		sync.Mutex
@@ -89,6 +97,7 @@ func Serve(b api.LocalBroker, cfg Config) *Server {
 	s.answers = answers.New(s.cfg.MaxAnswerBytes)
 	s.mu.open = make(map[*conn]struct{})
 	s.draining, s.drain = context.WithCancelCause(context.Background())
+	s.aborted, s.abort = context.WithCancel(context.Background())
 	s.running.Go(s.accept)
 	return s
 }
@@ -207,6 +216,7 @@ func (s *Server) Shutdown(ctx context.Context) error {
 		return nil
 	case <-ctx.Done():
 	}
+	s.abort()
 	s.mu.Lock()
 	for c := range s.mu.open {
 		_ = c.Close()

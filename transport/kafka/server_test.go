@@ -22,6 +22,7 @@ import (
 	"github.com/raftmq/mq/internal/api"
 	"github.com/raftmq/mq/internal/mqerr"
 	"github.com/raftmq/mq/internal/record"
+	"github.com/raftmq/mq/internal/route"
 	"github.com/raftmq/mq/transport/transporttest"
 )
 
@@ -33,7 +34,7 @@ func serve(t *testing.T, cfg Config, methods ...any) *Server {
 		t.Fatal(err)
 	}
 	cfg.Listener, cfg.BrokerID = lis, 1
-	s := Serve(transporttest.NewBackend(append([]any{func(_ context.Context, q *api.MetadataRequest) (*api.MetadataResponse, error) {
+	b := transporttest.NewBackend(append([]any{func(_ context.Context, q *api.MetadataRequest) (*api.MetadataResponse, error) {
 		m := &api.MetadataResponse{ClusterID: "cluster", Controller: -1, Brokers: []api.BrokerInfo{{ID: 1, KafkaAddr: "here:9092", Rack: "a"}, {ID: 2, Addr: "there:1"}, {ID: 3, KafkaAddr: "down:1", Lost: true}}}
 		for _, name := range q.Topics {
 			m.Topics = append(m.Topics, api.TopicInfo{Name: name, Partitions: []api.PartitionInfo{
@@ -41,7 +42,10 @@ func serve(t *testing.T, cfg Config, methods ...any) *Server {
 			}})
 		}
 		return m, nil
-	}}, methods...)...), cfg)
+	}}, methods...)...)
+	cfg.Router = route.New(route.Config{Local: b, LocalID: 1})
+	t.Cleanup(func() { _ = cfg.Router.Close() })
+	s := Serve(b, cfg)
 	t.Cleanup(func() {
 		if err := s.Shutdown(t.Context()); err != nil && t.Context().Err() == nil {
 			t.Error(err)

@@ -4,7 +4,7 @@
 # Python and npm. The packages are installed into a temporary directory.
 #
 #   clients.sh              everything
-#   clients.sh NAME...      only those of java, python, js, tools, connect
+#   clients.sh NAME...      only those of java, share, python, js, tools, connect
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../../.."
 doc=$PWD/docs/KAFKA.md
@@ -41,6 +41,12 @@ run_java() {
   java -Dorg.slf4j.simpleLogger.defaultLogLevel=error -cp 'lib/*' Hello.java
 }
 
+run_share() {
+  libraries kafka-clients:4.4.0
+  program 'java share' > Worker.java
+  java -Dorg.slf4j.simpleLogger.defaultLogLevel=error -cp 'lib/*' Worker.java | diff - <(printf 'resize %d\n' 1 2)
+}
+
 run_python() {
   python3 -m venv venv
   venv/bin/pip -q install confluent-kafka==2.16.2 >&2
@@ -71,13 +77,13 @@ broker=$!
 until [ -s addr ]; do kill -0 "$broker" || { cat broker.log; exit 1; }; sleep 0.1; done
 address=$(sed -n 's/^mq: Kafka clients connect to //p' broker.log)
 
-[ $# -gt 0 ] || set -- java python js tools connect
+[ $# -gt 0 ] || set -- java share python js tools connect
 sent=0
 for name; do
   echo "== $name" >&2
   "run_$name" > out 2> err || { cat out err >&2; exit 1; }
   cat out
-  case $name in tools | connect) continue ;; esac
+  case $name in share | tools | connect) continue ;; esac
   # Each program sends a record to the topic greetings, and prints the first record of the topic.
   ./mq consume greetings --exit --broker "$(cat addr)" > all
   sent=$((sent + 1))
