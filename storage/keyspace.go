@@ -2,7 +2,6 @@ package storage
 
 import (
 	"fmt"
-	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -217,7 +216,7 @@ func (sp *Keyspace) view() (*spaceMeta, *pebble.Iterator, error) {
 }
 
 // scan calls fn for the pairs of a family whose key continues with prefix. fn must not keep the slices.
-func (sp *Keyspace) scan(f family, prefix []byte, fn func(key, value []byte) error) (err error) {
+func (sp *Keyspace) scan(f family, prefix, from []byte, fn func(key, value []byte) error) (err error) {
 	if err := sp.enter(); err != nil {
 		return err
 	}
@@ -227,8 +226,7 @@ func (sp *Keyspace) scan(f family, prefix []byte, fn func(key, value []byte) err
 		return err
 	}
 	defer closeIter(it, &err)
-	lower := append(spaceKey(f, sp.id, m.gen), prefix...)
-	it.SetBounds(lower, after(slices.Clone(lower)))
+	it.SetBounds(append(spaceKey(f, sp.id, m.gen), from...), after(append(spaceKey(f, sp.id, m.gen), prefix...)))
 	for ok := it.First(); ok; ok = it.Next() {
 		v, err := it.ValueAndErr()
 		if err != nil {

@@ -37,7 +37,12 @@ func (sp *Keyspace) Get(key []byte) (value []byte, ok bool, err error) {
 // Scan calls fn for all pairs whose key begins with prefix, in the order of the keys. It does not see
 // later changes. It stops at the first error of fn and returns it. fn must not keep the slices.
 func (sp *Keyspace) Scan(prefix []byte, fn func(key, value []byte) error) error {
-	return sp.scan(famPair, prefix, func(k, v []byte) error { return fn(k[spaceLen:], v) })
+	return sp.ScanFrom(prefix, prefix, fn)
+}
+
+// ScanFrom is Scan without the keys below from, which must begin with prefix.
+func (sp *Keyspace) ScanFrom(prefix, from []byte, fn func(key, value []byte) error) error {
+	return sp.scan(famPair, prefix, from, func(k, v []byte) error { return fn(k[spaceLen:], v) })
 }
 
 // Set sets the value of a key. It copies both. Together they must not exceed 64 MiB.

@@ -88,7 +88,7 @@ func (lb *LogBatch) writeProducers() {
 // Producers calls fn for all producer entries, in the order of producer id and slot. It stops at
 // the first error of fn and returns it. It may miss entries that are committed during the call.
 func (l *Log) Producers(fn func(ProducerEntry) error) error {
-	return l.scan(famProducer, nil, func(k, v []byte) error {
+	return l.scan(famProducer, nil, nil, func(k, v []byte) error {
 		p, err := decodeProducer(k, v)
 		if err != nil {
 			return err

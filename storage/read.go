@@ -17,13 +17,26 @@ import (
 // offset is not in [Start, End], the error is mqerr.ErrOffsetOutOfRange with a mqerr.Detail.
 func (l *Log) Read(dst []byte, offset int64, maxBytes int) (batches []byte, next int64, err error) {
 	err = retryMoved(func() (err error) {
-		batches, next, err = l.read(dst, offset, maxBytes)
+		batches, next, err = l.read(dst, offset, maxBytes, new(int64))
 		return err
 	})
 	return batches, next, err
 }
 
-func (l *Log) read(dst []byte, offset int64, maxBytes int) (batches []byte, next int64, err error) {
+// ReadBatch is Read for one batch, with its append time. offset must be below the end of the log.
+func (l *Log) ReadBatch(offset int64) (batch []byte, appendTime int64, err error) {
+	err = retryMoved(func() (err error) {
+		batch, _, err = l.read(nil, offset, 1, &appendTime)
+		return err
+	})
+	if err == nil && len(batch) == 0 {
+		err = fmt.Errorf("offset %d is the end of the log: %w", offset, mqerr.ErrOffsetOutOfRange)
+	}
+	return batch, appendTime, err
+}
+
+// read sets appendTime to that of the last batch that it returns.
+func (l *Log) read(dst []byte, offset int64, maxBytes int, appendTime *int64) (batches []byte, next int64, err error) {
 	if err := l.enter(); err != nil {
 		return dst, offset, err
 	}
@@ -55,8 +68,10 @@ func (l *Log) read(dst []byte, offset int64, maxBytes int) (batches []byte, next
 		if dst, err = l.s.appendBatch(dst, l.id, &v); err != nil {
 			return dst, next, fmt.Errorf("storage: log %s: read at offset %d: %w", l.id, next, err)
 		}
-		taken += v.size()
-		next = b.last + 1
+		next, *appendTime = b.last+1, v.appendTime
+		if taken += v.size(); taken >= maxBytes {
+			break
+		}
 	}
 	if taken == 0 && offset < m.End {
 		return dst, next, fmt.Errorf("storage: log %s: nothing at offset %d below the end %d: %w", l.id, offset, m.End, mqerr.ErrCorruptLog)
