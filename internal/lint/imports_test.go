@@ -102,7 +102,7 @@ func TestImports_OnlyFromHigherToLowerPackages(t *testing.T) {
 
 // clusterLayers are the packages below cluster/internal. Each may import only those before it.
 var clusterLayers = []string{
-	"raftload", "raftsizes", "rafttick", "command", "feature", "age", "metadata", "metastore", "partition", "groups", "lifecycle", "peer", "shard",
+	"raftload", "raftsizes", "rafttick", "command", "feature", "age", "metadata", "metastore", "queue", "partition", "groups", "lifecycle", "peer", "shard",
 	"controller", "leaders", "reassign", "reconcile", "records", "queues", "retention", "admin", "space", "member",
 }
 

@@ -1,5 +1,5 @@
-// Package partition is the state machine of a topic partition: a log of record batches, and the
-// producers that it remembers for idempotence. Every replica applies the same commands to it.
+// Package partition is the state machine of a topic partition: a log of record batches, the
+// producers that it remembers for idempotence, and the state of queue groups. Every replica applies the same commands to it.
 //
 // The package depends neither on raft nor on the broker.
 package partition
@@ -16,6 +16,7 @@ import (
 	"github.com/raftmq/mq/cluster/internal/age"
 	"github.com/raftmq/mq/cluster/internal/command"
 	"github.com/raftmq/mq/cluster/internal/feature"
+	"github.com/raftmq/mq/cluster/internal/queue"
 	"github.com/raftmq/mq/internal/api"
 	"github.com/raftmq/mq/internal/mqerr"
 	"github.com/raftmq/mq/internal/record"
@@ -47,6 +48,7 @@ type StateMachine struct {
 
 	digests        atomic.Pointer[digests]
 	ids            atomic.Pointer[idWindow]
+	queues         atomic.Pointer[queue.Revisions]
 	size           atomic.Int64 // last size of the log that was reported to OnResize
 	oldestProducer atomic.Int64 // time of the last batch of the most idle producer, ms
 	knownProducers atomic.Int64 // number of remembered producers
@@ -71,7 +73,7 @@ func (p *StateMachine) Open() (uint64, error) {
 // load reads the part of the state that is also in memory.
 func (p *StateMachine) load() error {
 	p.digests.Store(initialDigests(p.Log.State()))
-	err := errors.Join(p.loadIDs(), p.loadProducers())
+	err := errors.Join(p.loadIDs(), p.loadQueues(), p.loadProducers())
 	p.reportSize(p.Log.State().Bytes + p.ids.Load().bytes())
 	return err
 }
@@ -160,6 +162,7 @@ type tx struct {
 	digests  digests
 	ids      idWindow
 	newIDs   map[string]storedID // in batch, where Lookup does not find them
+	queues   queue.Revisions     // nil if they have not changed
 	records  int
 	appended int // bytes
 }
@@ -177,6 +180,8 @@ func (t *tx) Apply(h command.Header, body []byte) command.Result {
 		return t.append(h, h.Kind == command.AppendNew, nil, body)
 	case command.AppendIDs:
 		return t.appendIDs(h, body)
+	case command.ChangeQueue:
+		return t.changeQueue(h, body)
 	case command.Trim, command.ExpireIDs, command.ExpireProducers, command.ForgetProducers:
 		if len(body) != 8 {
 			return command.Refused(fmt.Errorf("%w: trim of %d bytes", feature.ErrNewer, len(body)))
@@ -285,6 +290,9 @@ func (t *tx) Commit(applied uint64) error {
 		return err
 	}
 	t.p.ids.Store(ids)
+	if t.queues != nil {
+		t.p.queues.Store(new(t.queues))
+	}
 	t.p.reportSize(t.p.Log.State().Bytes + ids.bytes())
 	// Update the counters before waking readers: see Fetch.
 	t.p.Traffic.produced(t.records, t.appended)

@@ -1,0 +1,166 @@
+package queue
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/raftmq/mq/internal/api"
+	"github.com/raftmq/mq/internal/backoff"
+	"github.com/raftmq/mq/internal/deadletter"
+	"github.com/raftmq/mq/internal/mqerr"
+	"github.com/raftmq/mq/internal/record"
+)
+
+const (
+	maxSequences    = 10_000  // members whose sequences are remembered
+	maxAcquireBytes = 8 << 20 // of a response, without its last record
+	maxRetryFailure = 256     // bytes of the error of a record that waits for a retry
+)
+
+// Acquire handles a valid request of a member. The caller sets Available.
+func (q *Queue) Acquire(req *api.AcquireRequest) (*api.AcquireResponse, error) {
+	if req.Sequence != 0 {
+		if last := q.sequences[req.MemberID]; req.Sequence <= last {
+			return nil, fmt.Errorf("%w: request %d came after request %d", mqerr.ErrStaleMemberEpoch, req.Sequence, last)
+		}
+		if len(q.sequences) >= maxSequences {
+			clear(q.sequences)
+		}
+		q.sequences[req.MemberID] = req.Sequence
+	}
+	q.policy = req.Policy
+	q.requests++
+	resp := &api.AcquireResponse{}
+	for i := range req.Acks {
+		ack := &req.Acks[i]
+		if l := q.locks.byOffset[ack.Offset]; l != nil && l.grant.member == req.MemberID && (ack.Deliveries == 0 || ack.Deliveries == l.deliveries) {
+			q.acknowledge(l, ack)
+		} else {
+			resp.Lost = append(resp.Lost, ack.Offset)
+			q.mustCommit = true
+		}
+	}
+	if req.Complete {
+		q.returnUnnamed(req.MemberID)
+	}
+	q.deliver(req, resp)
+	return resp, nil
+}
+
+func (q *Queue) acknowledge(l *lock, ack *api.Ack) {
+	if ack.Type == api.AckRenew {
+		l.deadline, l.extended, l.named = q.now.Monotonic+l.grant.timeout, false, q.requests
+		return
+	}
+	switch e := q.locks.remove(l); ack.Type { //nolint:exhaustive // see above
+	case api.AckAccept:
+		q.accepted++
+		q.freeKey(e.key)
+	case api.AckReject:
+		q.reject(e, deadletter.Rejected, ack.Reason)
+	case api.AckReturn:
+		e.deliveries--
+		q.schedule(e, q.clock)
+	case api.AckRelease:
+		delay := ack.Delay
+		if delay < 0 {
+			delay = q.backoff(e.deliveries)
+		}
+		e.suspect = false
+		q.retry(e, delay, ack.Reason)
+	}
+}
+
+func (q *Queue) backoff(failures int32) time.Duration {
+	if q.policy.Backoff == 0 {
+		return 0
+	}
+	return backoff.Policy{Base: q.policy.Backoff, Max: min(q.policy.MaxBackoff, api.MaxRetryDelay)}.Delay(int(failures))
+}
+
+// returnUnnamed returns the records of a member that the current request has not renewed.
+func (q *Queue) returnUnnamed(member string) {
+	for g := range q.locks.byMember[member] {
+		for i := range g.locks {
+			if l := &g.locks[i]; l.grant != nil && l.named != q.requests {
+				q.acknowledge(l, &api.Ack{Type: api.AckReturn})
+			}
+		}
+	}
+}
+
+// retry schedules the next attempt of a record that has taken its key, if it can have one.
+func (q *Queue) retry(e entry, delay time.Duration, failure string) {
+	ms := min(delay, api.MaxRetryDelay).Milliseconds()
+	if delay > 0 {
+		ms += 2 // the delay and the clock are rounded down, and a retry must not be early
+	}
+	switch {
+	case e.offset < q.start:
+		q.deleted++
+		q.freeKey(e.key)
+	case !q.hasAttempts(&e):
+		q.reject(e, deadletter.Attempts, failure)
+	case q.deletedWithin(&e, ms):
+		q.reject(e, deadletter.Expired, failure)
+	default:
+		e.failure = q.shorten(failure, maxRetryFailure)
+		q.schedule(e, q.clock+ms)
+	}
+}
+
+// reject gives up a record that has taken its key.
+func (q *Queue) reject(e entry, reason deadletter.Reason, failure string) {
+	q.addLetter(e, reason, failure)
+	q.freeKey(e.key)
+}
+
+// shorten truncates the text of an error. It drops the text if one request makes the step far too large.
+func (q *Queue) shorten(failure string, limit int) string {
+	if q.store.bytes > 8*maxStepBytes {
+		return ""
+	}
+	return deadletter.Truncate(failure, limit)
+}
+
+// deliver locks records for a member, and adds them to the response.
+func (q *Queue) deliver(req *api.AcquireRequest, resp *api.AcquireResponse) {
+	var (
+		batch    record.Builder
+		locked   []lock
+		limit    = min(req.MaxRecords, api.MaxAcquire, api.MaxLocks-len(q.locks.byOffset))
+		suspects = !req.NoSuspect
+	)
+	for len(locked) < limit && (len(locked) == 0 || batch.Size() < min(req.MaxBytes, maxAcquireBytes)) {
+		e, from, ok := q.peek(suspects)
+		if !ok {
+			break
+		}
+		r := q.record(e.offset)
+		if r == nil {
+			break
+		}
+		q.advance(&e, from)
+		if r.Err != nil { // an earlier leader could read it
+			q.reject(e, deadletter.Unreadable, r.Err.Error())
+			continue
+		}
+		e.deliveries, e.due, e.failure = e.deliveries+1, 0, ""
+		suspects = suspects && !e.suspect
+		q.locks.takeKey(e.key)
+		locked = append(locked, lock{entry: e})
+		batch.Append(r.Key, r.Value, r.Headers, r.Timestamp)
+		resp.Deliveries = append(resp.Deliveries, api.Delivery{Offset: e.offset, LeaderEpoch: r.LeaderEpoch, Count: e.deliveries, Suspect: e.suspect})
+	}
+	if len(locked) == 0 {
+		return
+	}
+	for part := range slices.Chunk(locked, grantSize) {
+		g := &grant{member: req.MemberID, sequence: req.Sequence, timeout: req.Policy.LockTimeout.Milliseconds(), locks: slices.Clone(part)}
+		q.locks.add(g, q.now.Monotonic)
+	}
+	var err error
+	resp.Batch, err = batch.Seal(record.BuildOptions{ProducerID: record.NoProducerID})
+	q.store.fail(err)
+}
