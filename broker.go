@@ -102,6 +102,7 @@ func (b *Broker) open(ctx context.Context) (err error) {
 	cfg.warnOfCertificates(b.advertised(), b.PeerAddr())
 	b.metrics.watch(b)
 	b.route = route.New(route.Config{Local: b.node, LocalID: cfg.ID, MemberPrefix: group.MemberPrefix(b.DirectoryID()), Dial: b.dial, Logger: cfg.Logger})
+	b.node.SetRouter(b.route)
 	if peers := b.node.Streams(); b.listener != nil || peers != nil {
 		if b.server, err = transport.Serve(b.node, transport.ServerConfig{
 			Listener: b.listener, TLS: cfg.TLS, Peers: peers,

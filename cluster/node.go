@@ -119,7 +119,7 @@ func open(ctx context.Context, cfg Config) (_ *Node, err error) {
 		return nil, err
 	}
 	for _, loop := range []func(){
-		n.host.Run, n.reconciler.Run, n.maintenanceLoop, n.clockLoop, n.moveLoop, n.leaders.Run, n.healthLoop, n.coordinator.Run,
+		n.host.Run, n.reconciler.Run, n.maintenanceLoop, n.clockLoop, n.moveLoop, n.leaders.Run, n.healthLoop, n.coordinator.Run, n.ServeQueues,
 	} {
 		n.loops.Go(loop) // ends when the broker closes
 	}

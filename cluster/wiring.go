@@ -21,6 +21,7 @@ import (
 	"github.com/raftmq/mq/cluster/internal/metastore"
 	"github.com/raftmq/mq/cluster/internal/partition"
 	"github.com/raftmq/mq/cluster/internal/peer"
+	"github.com/raftmq/mq/cluster/internal/queues"
 	"github.com/raftmq/mq/cluster/internal/reassign"
 	"github.com/raftmq/mq/cluster/internal/reconcile"
 	"github.com/raftmq/mq/cluster/internal/records"
@@ -74,6 +75,7 @@ func newNode(cfg Config) *Node {
 		Host: n.host, Life: n.life, Clock: n.clock, ProposeTimeout: cfg.ProposeTimeout,
 		MaxProducers: cfg.MaxProducers, KnownProducers: n.retention.Producers, Fenced: n.space.Err,
 	})
+	n.queueCalls = queues.NewService(queues.Config{Log: n.log, Life: n.life, Clock: n.clock, Partitions: n.partitions, Refresh: n.controller.Refresh})
 	n.adminCalls = n.newAdmin()
 	n.coordinator = n.newCoordinator()
 	n.groupCalls = n.coordinator.Service()
