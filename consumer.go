@@ -8,9 +8,11 @@ import (
 	"runtime"
 	"strings"
 
+	"github.com/raftmq/mq/internal/api"
 	"github.com/raftmq/mq/internal/consume"
 	"github.com/raftmq/mq/internal/fetch"
 	"github.com/raftmq/mq/internal/mqerr"
+	"github.com/raftmq/mq/internal/share"
 )
 
 // Consumer reads records of topics. The records of a partition arrive in the order of their
@@ -32,6 +34,9 @@ import (
 // the partitions. A partition moves to another member only when its delivered records are finished
 // and committed; other partitions are not interrupted. See ConsumerConfig.OnAssigned.
 //
+// With ConsumerConfig.Queue, the members share records instead, and only records with the same key are
+// in order. Each record is acknowledged by itself: see Commit, Release and Reject.
+//
 // The consumer waits for brokers that restart or are down. Reading fails only if waiting can't
 // help. The error then contains a *PartitionError, and is returned again by each attempt to read
 // until you Seek or Pause that partition. Other partitions are not affected.
@@ -44,8 +49,9 @@ type Consumer struct {
 	cfg    ConsumerConfig
 	log    *slog.Logger
 	engine *consume.Engine
-	reader reader       // only used between engine.BeginRead and EndRead
-	dead   *deadLetters // nil without a DeadLetterTopic
+	reader reader        // only used between engine.BeginRead and EndRead
+	dead   *deadLetters  // nil without a DeadLetterTopic, and in a queue group
+	queue  *share.Member // nil unless Queue is set
 }
 
 // NewConsumer starts a consumer. It does not wait for brokers or topics. The caller must Close the
@@ -56,13 +62,14 @@ func NewConsumer(e Endpoint, cfg ConsumerConfig) (*Consumer, error) {
 		return nil, err
 	}
 	c := &Consumer{cfg: cfg, log: cfg.Logger}
-	if cfg.DeadLetterTopic != "" {
+	if cfg.DeadLetterTopic != "" && !cfg.Queue {
 		var err error
 		if c.dead, err = newDeadLetters(e, cfg); err != nil {
 			return nil, err
 		}
 	}
 	engine := cfg.engine(e.router())
+	c.queue = engine.Queue
 	engine.InHandler, engine.OnClose = insideHandler, c.dead.close
 	var err error
 	if c.engine, err = consume.New(engine); err != nil {
@@ -76,20 +83,20 @@ func NewConsumer(e Endpoint, cfg ConsumerConfig) (*Consumer, error) {
 // Assignment returns the partitions that this consumer reads, by topic and number. It is empty
 // until the consumer has received its partitions.
 func (c *Consumer) Assignment() []TopicPartition {
-	ps := c.engine.Set.Progress()
+	ps := c.engine.Assignment()
 	tps := make([]TopicPartition, len(ps))
 	for i, p := range ps {
-		tps[i] = TopicPartition{p.Topic, p.Partition}
+		tps[i] = TopicPartition(p)
 	}
 	return tps
 }
 
 // Pause stops the delivery of partitions until Resume. Partitions that are not assigned are
 // ignored. If a paused partition moves to another member and returns, it is not paused.
-func (c *Consumer) Pause(tps ...TopicPartition) { c.engine.Set.Pause(keysOf(tps)) }
+func (c *Consumer) Pause(tps ...TopicPartition) { c.engine.SetPaused(keysOf(tps), true) }
 
 // Resume continues the delivery of paused partitions.
-func (c *Consumer) Resume(tps ...TopicPartition) { c.engine.Set.Resume(keysOf(tps)) }
+func (c *Consumer) Resume(tps ...TopicPartition) { c.engine.SetPaused(keysOf(tps), false) }
 
 func keysOf(tps []TopicPartition) []fetch.Key {
 	keys := make([]fetch.Key, len(tps))
@@ -117,9 +124,12 @@ func (c *Consumer) Lag(ctx context.Context) (map[TopicPartition]int64, error) {
 // the next one to be committed. Records from before the Seek are not delivered after it. If ctx
 // ends before the brokers have returned the offsets, nothing changes. If the offset is not in the
 // log, the ResetPolicy applies. Errors: ErrUnknownTopicOrPartition for a partition that is not
-// assigned; ErrInvalidRequest; ErrOffsetOutOfRange for StartCommitted if nothing is committed and
-// Reset is ResetNone.
+// assigned; ErrInvalidRequest, also in a queue group; ErrOffsetOutOfRange for StartCommitted if nothing
+// is committed and Reset is ResetNone.
 func (c *Consumer) Seek(ctx context.Context, to Start, tps ...TopicPartition) error {
+	if c.queue != nil {
+		return fmt.Errorf("seek: %w: a member of a queue group has no position", ErrInvalidRequest)
+	}
 	if err := to.check(); err != nil {
 		return fmt.Errorf("seek: %w: %w", ErrInvalidRequest, err)
 	}
@@ -137,9 +147,15 @@ func (c *Consumer) Seek(ctx context.Context, to Start, tps ...TopicPartition) er
 // Errors: ErrInvalidGroupID without a GroupID; ErrInvalidRequest for a record that was not
 // delivered since the last Seek of its partition; ErrStaleMemberEpoch for a record whose partition
 // has moved to another member. The offsets of other records are stored nevertheless.
+//
+// In a queue group, Commit accepts only the given records, or without arguments the finished records.
+// Errors are then those of Release.
 func (c *Consumer) Commit(ctx context.Context, rs ...*Record) error {
 	if c.cfg.GroupID == "" {
 		return fmt.Errorf("commit: %w", errNoGroup)
+	}
+	if c.queue != nil {
+		return c.acknowledge(ctx, "commit", api.Ack{Type: api.AckAccept}, rs)
 	}
 	var errs []error
 	finished := make([]consume.Position, 0, len(rs))
@@ -195,7 +211,8 @@ func insideHandler() bool {
 		for more := n > 0; more; {
 			var f runtime.Frame
 			f, more = frames.Next()
-			if strings.HasSuffix(f.Function, "/mq.callHandler") || strings.HasSuffix(f.Function, "/mq.(*Consumer).offer") {
+			if strings.HasSuffix(f.Function, "/mq.callHandler") || strings.HasSuffix(f.Function, "/mq.(*Consumer).offer") ||
+				strings.HasSuffix(f.Function, "/mq.(*Consumer).rangeQueue") {
 				return true
 			}
 		}

@@ -17,6 +17,7 @@ import (
 	"github.com/raftmq/mq/internal/fetch"
 	"github.com/raftmq/mq/internal/mqerr"
 	"github.com/raftmq/mq/internal/route"
+	"github.com/raftmq/mq/internal/share"
 	"github.com/raftmq/mq/internal/topic"
 )
 
@@ -160,6 +161,9 @@ type ConsumerConfig struct {
 	// times per interval. It also commits when Run ends, and on Close. Default 5s; a negative value
 	// turns all of this off, so that only Commit stores offsets. Kafka: auto.commit.interval.ms,
 	// enable.auto.commit.
+	//
+	// A queue group accepts finished records at once. With a negative value, the records of Poll and
+	// Messages stay locked until Commit, Release or Reject. Run ignores the setting there.
 	AutoCommitInterval time.Duration `yaml:"auto_commit_interval"`
 
 	// Concurrency is the number of records that Run handles at a time. With 1, the default, each
@@ -170,10 +174,13 @@ type ConsumerConfig struct {
 	// records, or four times Concurrency if that is more, are handled beyond it. A record that
 	// takes long therefore delays its key, and eventually its partition, but no other partition.
 	// Messages and Poll ignore this setting.
+	//
+	// In a queue group, a slow record delays only its key. Each attempt is stored before it begins, so
+	// very short handlers need a Concurrency in the hundreds for the highest throughput.
 	Concurrency int `yaml:"concurrency"`
 
 	// Retry decides how often Run handles a record again after an error. Meanwhile records that
-	// must come after it wait, and all others continue. Default: no retries.
+	// must come after it wait, and all others continue. Default: no retries; in a queue group, 5 attempts.
 	Retry RetryPolicy `yaml:"retry"`
 
 	// DeadLetterTopic receives the records whose last attempt has failed, with additional headers,
@@ -182,6 +189,9 @@ type ConsumerConfig struct {
 	// this topic, its value is left out, see HeaderDeadLetterOmitted; therefore give this topic a
 	// larger max.message.bytes than Topics have. Default "", none: Run returns the error of the
 	// handler.
+	//
+	// In a queue group, the brokers store each dead letter exactly once. The default is then
+	// TOPIC.GROUP.dead, which they create without a retention limit.
 	DeadLetterTopic string `yaml:"dead_letter_topic"`
 
 	// SoftStopTimeout is how long running handlers may continue after Run's ctx has ended or Close
@@ -223,6 +233,10 @@ func (c ConsumerConfig) withDefaults() ConsumerConfig {
 	c.MaxBufferedBytes = cmp.Or(c.MaxBufferedBytes, defaultConsumerBuffered)
 	c.AutoCommitInterval = durationOr(c.AutoCommitInterval, defaultAutoCommit)
 	c.Concurrency = cmp.Or(c.Concurrency, 1)
+	if c.Queue {
+		c.LockTimeout = durationOr(c.LockTimeout, defaultLockTimeout)
+		c.Retry.MaxAttempts = cmp.Or(c.Retry.MaxAttempts, defaultQueueAttempts)
+	}
 	c.Retry.MaxAttempts = cmp.Or(c.Retry.MaxAttempts, 1)
 	c.Retry.Backoff = durationOr(c.Retry.Backoff, defaultRetryBackoff)
 	c.Retry.MaxBackoff = durationOr(c.Retry.MaxBackoff, defaultRetryMaxBackoff)
@@ -287,6 +301,7 @@ func (c ConsumerConfig) validate() error {
 	s, r := c.SessionTimeout, c.RebalanceTimeout
 	faults.add(s > 0 && (s < api.MinSession || s > api.MaxSession), "session_timeout: %v is not within %v and %v", s, api.MinSession, api.MaxSession)
 	faults.add(r > 0 && (r < api.MinSession || r > api.MaxRebalance), "rebalance_timeout: %v is not within %v and %v", r, api.MinSession, api.MaxRebalance)
+	c.validateQueue(&faults)
 	return invalidConfig("consumer", faults)
 }
 
@@ -295,6 +310,9 @@ func (c ConsumerConfig) balanced() bool { return c.GroupID != "" && len(c.Partit
 
 // engine returns the configuration of the engine.
 func (c ConsumerConfig) engine(r *route.Router) consume.Config {
+	if c.Queue {
+		return consume.Config{Router: r, Logger: c.Logger, Queue: share.New(c.queueMember(r)), SoftStopTimeout: c.SoftStopTimeout, CloseTimeout: c.CloseTimeout}
+	}
 	return consume.Config{
 		Router: r,
 		Logger: c.Logger,
@@ -378,10 +396,11 @@ func (i *Isolation) UnmarshalText(text []byte) error {
 	return unmarshalName(isolationNames, (*uint8)(i), text)
 }
 
-// RetryPolicy decides how often Run handles a record again after an error.
+// RetryPolicy decides how often Run handles a record again after an error. In a queue group, the
+// brokers apply it, also to crashes and to Release.
 type RetryPolicy struct {
-	// MaxAttempts is the number of attempts, including the first one. Default 1, no retries; a
-	// negative value means no limit.
+	// MaxAttempts is the number of attempts, including the first one. Default 1, no retries; in a
+	// queue group 5. A negative value means no limit.
 	MaxAttempts int `yaml:"max_attempts"`
 
 	// Backoff is the pause before the second attempt. It doubles with each attempt, and varies by
@@ -400,8 +419,12 @@ const (
 // allows reports whether a record is retried after this number of attempts. err is the error of the
 // last one.
 func (p RetryPolicy) allows(attempts int, err error) bool {
+	return (p.MaxAttempts < 0 || attempts < p.MaxAttempts) && !isPermanent(err)
+}
+
+func isPermanent(err error) bool {
 	var final *permanentError
-	return (p.MaxAttempts < 0 || attempts < p.MaxAttempts) && !errors.As(err, &final)
+	return errors.As(err, &final)
 }
 
 // Permanent wraps the error of a handler so that the record is not retried, whatever the
@@ -418,6 +441,33 @@ type permanentError struct{ err error }
 
 func (e *permanentError) Error() string { return e.err.Error() }
 func (e *permanentError) Unwrap() error { return e.err }
+
+// RetryAfter wraps the error of a handler so that the next attempt begins after d instead of the
+// back-off. MaxBackoff does not limit d, and the attempt counts towards MaxAttempts. A queue group waits
+// at most a year. The text of the error stays the same, and errors.Is finds err. RetryAfter(nil, d) is
+// nil. NATS: NakWithDelay.
+func RetryAfter(err error, d time.Duration) error {
+	if err == nil {
+		return nil
+	}
+	return &retryError{err, max(d, 0)}
+}
+
+type retryError struct {
+	err   error
+	after time.Duration
+}
+
+func (e *retryError) Error() string { return e.err.Error() }
+func (e *retryError) Unwrap() error { return e.err }
+
+// retryDelay returns the delay that RetryAfter has given to err, or fallback.
+func retryDelay(err error, fallback time.Duration) time.Duration {
+	if e, ok := errors.AsType[*retryError](err); ok {
+		return e.after
+	}
+	return fallback
+}
 
 // Start is a position in a partition. Values can be compared with ==; the zero value is
 // StartCommitted. In YAML: committed, earliest, latest, an offset, or @ and a time in RFC 3339 or

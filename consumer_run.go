@@ -22,7 +22,7 @@ import (
 //
 // ctx ends when the partition of the record moves to another member of the group, and
 // SoftStopTimeout after Run's ctx has ended or Close was called. context.Cause returns the reason,
-// such as ErrClosed.
+// such as ErrClosed. In a queue group, ctx ends with ErrLockLost when the lock of the record is lost.
 //
 // The record belongs to the handler. With Retry or a DeadLetterTopic, the handler must not change
 // the bytes of key, value and headers.
@@ -90,6 +90,8 @@ func (e *PartitionError) Unwrap() error { return e.Err }
 // Consumer), and with ErrClosed when the consumer is closed. It always reports a failed commit and
 // a panic. Unfinished records are redelivered by the next Run, Messages or Poll. With a Concurrency
 // above 1, some finished records behind them are redelivered, too.
+//
+// In a queue group, errors and panics of the handler do not stop Run. The brokers retry the record.
 func (c *Consumer) Run(ctx context.Context, h Handler) error {
 	if err := c.beginRead(); err != nil {
 		return fmt.Errorf("run: %w", err)
@@ -100,7 +102,9 @@ func (c *Consumer) Run(ctx context.Context, h Handler) error {
 	calls, done := c.engine.HandlerContext(ctx)
 	defer done()
 	all := c.handleAll
-	if c.cfg.Concurrency > 1 || c.cfg.Retry.MaxAttempts != 1 || c.dead != nil {
+	if c.queue != nil {
+		all = c.runQueue
+	} else if c.cfg.Concurrency > 1 || c.cfg.Retry.MaxAttempts != 1 || c.dead != nil {
 		all = c.work
 	}
 	err := all(reads, calls, h)
@@ -178,6 +182,10 @@ func (c *Consumer) Messages(ctx context.Context) iter.Seq2[*Record, error] {
 		defer c.engine.EndRead()
 		bound, cancel := c.engine.ReadContext(ctx)
 		defer cancel()
+		if c.queue != nil {
+			c.rangeQueue(bound, yield)
+			return
+		}
 		for {
 			run, err := c.next(bound, 1)
 			if err != nil {
@@ -210,6 +218,9 @@ func (c *Consumer) offer(run run, yield func(*Record, error) bool) (more bool) {
 // called for them; Close does not finish them. If a partition has to move to another member, you
 // have RebalanceTimeout to finish its records. Errors: the error of ctx, ErrClosed, or an error
 // from reading; see Consumer.
+//
+// In a queue group, each returned record counts as a delivery, and Close releases it. The records have
+// different keys, unless Unordered is set.
 func (c *Consumer) Poll(ctx context.Context, limit int) ([]*Record, error) {
 	if limit <= 0 {
 		return nil, fmt.Errorf("poll: %w: limit %d is not positive", ErrInvalidRequest, limit)
@@ -220,6 +231,13 @@ func (c *Consumer) Poll(ctx context.Context, limit int) ([]*Record, error) {
 	defer c.engine.EndRead()
 	bound, cancel := c.engine.ReadContext(ctx)
 	defer cancel()
+	if c.queue != nil {
+		ds, err := c.queue.Poll(bound, limit)
+		if err != nil {
+			return nil, fmt.Errorf("poll: %w", c.engine.EndedError(ctx, queueError(err)))
+		}
+		return c.recordsOf(ds), nil
+	}
 	got, err := c.next(bound, limit)
 	if err != nil {
 		return nil, fmt.Errorf("poll: %w", c.engine.EndedError(ctx, err))

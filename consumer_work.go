@@ -251,7 +251,7 @@ func (w *workers) failed(t *task) {
 	case w.c.engine.Set.Begin(t.lease) == fetch.LeaseInvalid:
 		w.dequeue(t) // the partition was sought or taken away
 	case again:
-		delay := backoff.Policy{Base: w.c.cfg.Retry.Backoff, Max: w.c.cfg.Retry.MaxBackoff}.Delay(t.attempts)
+		delay := retryDelay(err, backoff.Policy{Base: w.c.cfg.Retry.Backoff, Max: w.c.cfg.Retry.MaxBackoff}.Delay(t.attempts))
 		w.c.log.Debug("handler failed", "topic", t.record.Topic, "partition", t.record.Partition, "offset", t.record.Offset,
 			"attempts", t.attempts, "again_in", delay, "err", err)
 		w.start(t, backingOff, func(ctx context.Context) error { return backoff.Sleep(ctx, delay) })

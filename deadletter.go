@@ -5,14 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"slices"
-	"strconv"
-	"strings"
 	"time"
 
 	"github.com/raftmq/mq/internal/backoff"
 	"github.com/raftmq/mq/internal/consume"
+	"github.com/raftmq/mq/internal/deadletter"
 	"github.com/raftmq/mq/internal/fetch"
+	"github.com/raftmq/mq/internal/record"
 	"github.com/raftmq/mq/internal/request"
 	"github.com/raftmq/mq/internal/topic"
 )
@@ -20,6 +19,7 @@ import (
 // Headers that are added to a record in a dead-letter topic. All values are text.
 const (
 	HeaderDeadLetterError     = "mq-dlt-error"     // error of the last attempt, truncated to 4 KiB
+	HeaderDeadLetterReason    = "mq-dlt-reason"    // only from queue groups: attempts, rejected, expired or unreadable
 	HeaderDeadLetterTopic     = "mq-dlt-topic"     // topic of the original record
 	HeaderDeadLetterPartition = "mq-dlt-partition" // partition of the original record
 	HeaderDeadLetterOffset    = "mq-dlt-offset"    // offset of the original record
@@ -28,28 +28,6 @@ const (
 	HeaderDeadLetterAttempts  = "mq-dlt-attempts"  // number of attempts
 	HeaderDeadLetterOmitted   = "mq-dlt-omitted"   // "value", or "key, value, headers": parts that were left out because the record was too large for the topic
 )
-
-var deadLetterHeaders = []string{
-	HeaderDeadLetterError, HeaderDeadLetterTopic, HeaderDeadLetterPartition, HeaderDeadLetterOffset,
-	HeaderDeadLetterTimestamp, HeaderDeadLetterGroup, HeaderDeadLetterAttempts, HeaderDeadLetterOmitted,
-}
-
-// letterForm says which parts of a record a dead letter contains.
-type letterForm struct {
-	compressed bool
-	maxError   int    // bytes of the error text, which may include the stack trace of a panic
-	omitted    string // HeaderDeadLetterOmitted
-}
-
-// letterForms are tried in this order until the topic accepts the size. A record
-// may fit into its own topic only because it was compressed.
-var letterForms = []letterForm{
-	{false, 4 << 10, ""},
-	{true, 4 << 10, ""},
-	{true, 256, ""},
-	{true, 256, "value"},
-	{true, 256, "key, value, headers"},
-}
 
 // deadLetterBackoff is the pause between attempts to send a dead letter.
 var deadLetterBackoff = backoff.Policy{Base: 100 * time.Millisecond, Max: 10 * time.Second}
@@ -100,18 +78,18 @@ func (d *deadLetters) send(ctx context.Context, r *Record, attempts int, why err
 		log.Warn("dead letter is not stored yet", "for", consume.ReportAfter, "err", errors.Join(d.plain.engine.Trouble(), d.compressing.engine.Trouble()))
 	})
 	defer late.Stop()
-	forms := letterForms
+	forms := deadletter.Forms
 	var tooLarge error
 	for failures := 1; ; failures++ {
 		producer := d.plain
-		if forms[0].compressed {
+		if forms[0].Compressed {
 			producer = d.compressing
 		}
 		err := producer.Send(ctx, d.letter(r, attempts, why, forms[0]))
 		switch {
-		case err == nil && forms[0].omitted != "":
+		case err == nil && forms[0].Omitted != "":
 			log.Error("record given up, and its dead letter is incomplete: raise max.message.bytes of the dead-letter topic. "+
-				"The record stays in its own topic until retention deletes it", "omitted", forms[0].omitted, "attempts", attempts, "err", why, "refused", tooLarge)
+				"The record stays in its own topic until retention deletes it", "omitted", forms[0].Omitted, "attempts", attempts, "err", why, "refused", tooLarge)
 			return nil
 		case err == nil:
 			log.Warn("record given up", "attempts", attempts, "err", why)
@@ -133,39 +111,18 @@ func (d *deadLetters) send(ctx context.Context, r *Record, attempts int, why err
 }
 
 // letter returns the dead letter of a record.
-func (d *deadLetters) letter(r *Record, attempts int, why error, form letterForm) *Record {
-	letter := &Record{Key: r.Key, Value: r.Value, Headers: r.Headers}
-	switch form.omitted {
-	case "":
-	case "value":
-		letter.Value = nil
-	default:
-		letter.Key, letter.Value, letter.Headers = nil, nil, nil
+func (d *deadLetters) letter(r *Record, attempts int, why error, form deadletter.Form) *Record {
+	l := deadletter.Letter{
+		Record: record.Record{Offset: r.Offset, Timestamp: r.Timestamp.UnixMilli(), Key: r.Key, Value: r.Value},
+		Topic:  r.Topic, Partition: r.Partition, Group: d.group, Attempts: attempts, Error: why.Error(),
 	}
-	letter.Headers = d.headers(letter.Headers, r, attempts, why, form)
+	for _, h := range r.Headers {
+		l.Headers = append(l.Headers, record.Header(h))
+	}
+	key, value, headers := l.In(form)
+	letter := &Record{Key: key, Value: value}
+	for _, h := range headers {
+		letter.Headers = append(letter.Headers, Header(h))
+	}
 	return letter
-}
-
-// headers returns the headers of a dead letter. If the record was a dead letter already, its
-// dead-letter headers are replaced.
-func (d *deadLetters) headers(own []Header, r *Record, attempts int, why error, form letterForm) []Header {
-	hs := slices.DeleteFunc(slices.Clone(own), func(h Header) bool { return slices.Contains(deadLetterHeaders, h.Key) })
-	text := why.Error()
-	if len(text) > form.maxError {
-		text = strings.ToValidUTF8(text[:form.maxError], "")
-	}
-	add := func(key, value string) { hs = append(hs, Header{key, []byte(value)}) }
-	add(HeaderDeadLetterError, text)
-	add(HeaderDeadLetterTopic, r.Topic)
-	add(HeaderDeadLetterPartition, strconv.Itoa(int(r.Partition)))
-	add(HeaderDeadLetterOffset, strconv.FormatInt(r.Offset, 10))
-	add(HeaderDeadLetterTimestamp, strconv.FormatInt(r.Timestamp.UnixMilli(), 10))
-	if d.group != "" {
-		add(HeaderDeadLetterGroup, d.group)
-	}
-	add(HeaderDeadLetterAttempts, strconv.Itoa(attempts))
-	if form.omitted != "" {
-		add(HeaderDeadLetterOmitted, form.omitted)
-	}
-	return hs
 }

@@ -31,12 +31,12 @@ func (e *Engine) EndRead() {
 		return
 	}
 	defer e.unregister()
-	if e.member == nil {
+	if e.member == nil && e.cfg.Queue == nil {
 		return
 	}
 	select {
 	case e.reading <- struct{}{}:
-		_ = e.member.leaveGroup() // Run has returned the error of its last commit
+		_ = e.leaveGroup() // Run has returned the error of its last commit
 		<-e.reading
 	default: // Stop was faster
 	}
@@ -149,6 +149,9 @@ func (e *Engine) finishClose() error {
 
 // leaveGroup makes the last commit and leaves the group. Nobody reads any more.
 func (e *Engine) leaveGroup() error {
+	if e.cfg.Queue != nil {
+		return e.cfg.Queue.Close()
+	}
 	if e.member == nil {
 		return e.LastCommit(context.Background())
 	}
@@ -158,10 +161,13 @@ func (e *Engine) leaveGroup() error {
 // LastCommit commits what is finished within CloseTimeout, even if ctx has ended. It
 // does nothing if auto-commit is off.
 func (e *Engine) LastCommit(ctx context.Context) error {
-	if !e.cfg.commits() {
+	if !e.cfg.commits() && e.cfg.Queue == nil {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), e.cfg.CloseTimeout)
 	defer cancel()
+	if e.cfg.Queue != nil {
+		return e.cfg.Queue.Drain(ctx)
+	}
 	return e.commitFinished(ctx)
 }

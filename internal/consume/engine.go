@@ -38,6 +38,7 @@ import (
 	"github.com/raftmq/mq/internal/mqerr"
 	"github.com/raftmq/mq/internal/request"
 	"github.com/raftmq/mq/internal/route"
+	"github.com/raftmq/mq/internal/share"
 )
 
 // Config says what an Engine reads. The fields that mq.ConsumerConfig has too mean the
@@ -46,6 +47,10 @@ type Config struct {
 	Router *route.Router
 	Logger *slog.Logger
 	Fetch  fetch.Config // Fetch.Assigned: the coordinator of the group assigns the partitions
+
+	// Queue is the member of a queue group, or nil. It replaces all loops of the Engine, which only
+	// starts and closes it.
+	Queue *share.Member
 
 	Topics       []string
 	TopicPattern string
@@ -171,6 +176,10 @@ func (e *Engine) register() (err error) {
 
 // start starts the loops. All of them end with ctx.
 func (e *Engine) start() {
+	if e.cfg.Queue != nil {
+		e.cfg.Queue.Start()
+		return
+	}
 	if e.group != nil {
 		e.loops.Go(e.committedLoop)
 		if e.cfg.commits() {
@@ -219,6 +228,29 @@ func (e *Engine) EndedError(ctx context.Context, err error) error {
 
 // MemberError returns why the consumer can't be a member of its group, nil if it can.
 func (e *Engine) MemberError() error { return e.member.failure() }
+
+// Assignment returns the partitions that the consumer reads, by topic and number.
+func (e *Engine) Assignment() (keys []fetch.Key) {
+	if e.cfg.Queue != nil {
+		return e.cfg.Queue.Assignment()
+	}
+	for _, p := range e.Set.Progress() {
+		keys = append(keys, fetch.Key{Topic: p.Topic, Partition: p.Partition})
+	}
+	return keys
+}
+
+// SetPaused stops or continues the delivery of partitions.
+func (e *Engine) SetPaused(keys []fetch.Key, paused bool) {
+	switch {
+	case e.cfg.Queue != nil:
+		e.cfg.Queue.SetPaused(keys, paused)
+	case paused:
+		e.Set.Pause(keys)
+	default:
+		e.Set.Resume(keys)
+	}
+}
 
 // Idle says that all records that were handed out are finished, and that there are no more.
 func (e *Engine) Idle() { notify(e.idle) }

@@ -151,6 +151,9 @@ func fillIn(offsets []int64, tps []api.TopicPartition, find func([]api.TopicPart
 // Lag returns how many records of each assigned partition are not finished. See
 // mq.Consumer.Lag.
 func (e *Engine) Lag(ctx context.Context) (map[fetch.Key]int64, error) {
+	if e.cfg.Queue != nil {
+		return e.cfg.Queue.Lag(ctx)
+	}
 	bound, cancel := Bind(ctx, e.ctx)
 	defer cancel()
 	ps, err := e.progress(bound, true)

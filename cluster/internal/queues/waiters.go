@@ -16,7 +16,8 @@ import (
 
 const (
 	maxWait = time.Minute
-	// claimTime is how long a member that was woken has to acquire records, before further members are.
+	// claimTime is how long a member that was woken has to acquire records, before all members are woken.
+	// It may have got records from another partition meanwhile.
 	claimTime = 20 * time.Millisecond
 )
 
@@ -123,11 +124,13 @@ func (ws *waiters) publish(state availability, now time.Time) time.Duration {
 	defer ws.mu.Unlock()
 	newID := !ws.mu.known || state.id != ws.mu.state.id
 	ws.mu.state, ws.mu.known = state, true
-	if ws.mu.expected -= state.arrived; ws.mu.expected <= 0 || !now.Before(ws.mu.until) {
+	ws.mu.expected -= state.arrived
+	late := ws.mu.expected > 0 && !now.Before(ws.mu.until)
+	total := state.records + state.suspects
+	if ws.mu.expected <= 0 || late || total == 0 {
 		ws.mu.expected, ws.mu.until = 0, now.Add(claimTime)
 	}
-	total := state.records + state.suspects
-	for e := ws.mu.list.Front(); e != nil && (newID || ws.mu.expected < total); {
+	for e := ws.mu.list.Front(); e != nil && (newID || late && total > 0 || ws.mu.expected < total); {
 		w := e.Value.(*waiter)
 		e = e.Next()
 		if n := state.count(w.noSuspect); n > 0 || w.id != state.id {

@@ -1,0 +1,190 @@
+package share
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/raftmq/mq/internal/api"
+	"github.com/raftmq/mq/internal/mqerr"
+	"github.com/raftmq/mq/internal/record"
+)
+
+// maxReasonBytes limits the reasons of all outcomes in a call.
+const maxReasonBytes = 256 << 10
+
+// call is a call of Acquire.
+type call struct {
+	api.AcquireRequest
+	partition *partition
+	named     []*Delivery // one for each of Acks
+	sent      time.Time
+}
+
+// acquireLocked starts a call that sends outcomes, and asks for up to want records.
+func (m *Member) acquireLocked(p *partition, want int, renew bool, now time.Time) {
+	m.mu.sequence++
+	c := &call{partition: p, sent: now, AcquireRequest: api.AcquireRequest{
+		Queue: p.queue, MemberID: m.id, Policy: m.cfg.Policy, Start: p.start, Sequence: m.mu.sequence, Complete: renew,
+		MaxRecords: want, MaxBytes: m.cfg.MaxBytes, NoSuspect: m.mu.suspects > 0,
+	}}
+	c.addAcks()
+	if renew || len(p.held) == len(c.Acks) {
+		p.renewAt = now.Add(m.cfg.Policy.LockTimeout / 3)
+	}
+	p.calling = true
+	m.mu.calls++
+	m.mu.requested += want
+	timeout := m.timeout(p.failures)
+	m.loops.Go(func() { // ends with ctx
+		ctx, cancel := context.WithTimeout(m.ctx, timeout)
+		defer cancel()
+		m.send(ctx, c)
+	})
+}
+
+// addAcks adds the oldest outcomes. If the call is Complete, it renews all other locks.
+func (c *call) addAcks() {
+	p := c.partition
+	n, reasons := 0, 0
+	for ; n < min(len(p.acks), api.MaxAcquire) && reasons < maxReasonBytes; n++ {
+		reasons += len(p.acks[n].ack.Reason)
+	}
+	c.named = slices.Clone(p.acks[:n])
+	if c.Complete {
+		c.named = append(c.named, p.acks[n:]...)
+		for _, d := range p.held {
+			if d.ack.Type == 0 {
+				c.named = append(c.named, d)
+			}
+		}
+	}
+	c.Acks = make([]api.Ack, len(c.named))
+	for i, d := range c.named {
+		if c.Acks[i] = d.ack; i >= n {
+			c.Acks[i] = api.Ack{Offset: d.Offset, Deliveries: d.Deliveries, Type: api.AckRenew}
+		}
+	}
+}
+
+func (m *Member) send(ctx context.Context, c *call) {
+	var (
+		p              = c.partition
+		resp           *api.AcquireResponse
+		ds             []Delivery
+		lost, failures int
+	)
+	leader, err := m.atLeader(ctx, p, func(b api.Broker) (err error) {
+		resp, err = b.Acquire(ctx, &c.AcquireRequest)
+		return err
+	})
+	if err == nil {
+		ds, err = c.decode(resp)
+	}
+	m.update(func() {
+		p.calling = false
+		m.mu.calls--
+		m.mu.requested -= c.MaxRecords
+		switch {
+		case m.mu.byKey[p.key] != p: // its topic or group was deleted
+		case err != nil:
+			m.failedLocked(p, err)
+			c.markUncertainLocked(leader.Broker != nil)
+			failures = p.failures
+		default:
+			p.leader, p.available, p.failures, p.err, p.unsure, p.lostResponse = leader, resp.Available, 0, nil, false, false
+			lost = m.confirmLocked(c, resp.Lost) + m.receiveLocked(p, ds)
+			p.acks = slices.DeleteFunc(p.acks, func(d *Delivery) bool { return d.done })
+		}
+	})
+	m.changed.Notify()
+	if lost > 0 {
+		m.log.Warn("locks are lost, their records may be redelivered", "topic", p.key.Topic, "partition", p.key.Partition, "records", lost)
+	}
+	if failures == warnAfter {
+		m.log.Warn("partition can't be read, will try again", "topic", p.key.Topic, "partition", p.key.Partition, "err", err)
+	}
+}
+
+// markUncertainLocked records that the leader may have applied a failed call. A broken connection can look like
+// a refusal, so the kind of error does not matter.
+func (c *call) markUncertainLocked(sent bool) {
+	if !sent {
+		return
+	}
+	c.partition.lostResponse = c.partition.lostResponse || c.MaxRecords > 0
+	for i, d := range c.named {
+		d.resent = d.resent || c.Acks[i].Type != api.AckRenew
+	}
+}
+
+func (c *call) decode(resp *api.AcquireResponse) ([]Delivery, error) {
+	if len(resp.Deliveries) == 0 {
+		return nil, nil
+	}
+	ds := make([]Delivery, 0, len(resp.Deliveries))
+	for r, err := range record.Records(resp.Batch, record.ReadOptions{MaxDecodedBytes: 1 << 30}) {
+		if err != nil {
+			return nil, err
+		}
+		d := resp.Deliveries[len(ds)]
+		r.Offset = d.Offset
+		ds = append(ds, Delivery{
+			Lock: Lock{c.partition.key, d.Offset, d.Count}, Record: r, LeaderEpoch: d.LeaderEpoch,
+			partition: c.partition, suspect: d.Suspect, renewed: c.sent,
+		})
+		if len(ds) == len(resp.Deliveries) {
+			return ds, nil
+		}
+	}
+	return nil, fmt.Errorf("%w: %d records for %d deliveries", mqerr.ErrInternal, len(ds), len(resp.Deliveries))
+}
+
+var errExpired = errors.New("the lock has expired, or an operator has ended it")
+
+// confirmLocked applies the answers to the Acks of a call, and returns the number of lost locks.
+func (m *Member) confirmLocked(c *call, refused []int64) (lost int) {
+	slices.Sort(refused)
+	for i, d := range c.named {
+		switch _, isRefused := slices.BinarySearch(refused, d.Offset); {
+		case !isRefused && c.Acks[i].Type == api.AckRenew:
+			d.renewed = c.sent
+		case !isRefused:
+			m.dropLocked(d, nil)
+		case d.resent && time.Since(d.renewed) < m.cfg.Policy.LockTimeout:
+			m.dropLocked(d, nil) // the lock can't have expired, so an earlier attempt has ended it
+		case d.resent:
+			m.dropLocked(d, fmt.Errorf("%w: %w", mqerr.ErrTimeout, d.lost(errNotHeld)))
+		default:
+			m.loseLocked(d, errExpired)
+			lost++
+		}
+	}
+	return lost
+}
+
+// receiveLocked adds records to the inbox, and returns the number of lost locks.
+func (m *Member) receiveLocked(p *partition, ds []Delivery) (lost int) {
+	for i := range ds {
+		d := &ds[i]
+		if old := p.held[d.Offset]; old != nil {
+			m.loseLocked(old, errExpired)
+			lost++
+		}
+		p.held[d.Offset] = d
+		m.mu.bytes += d.size()
+		if d.suspect {
+			if m.mu.suspects++; m.mu.suspects > 1 { // from another partition at the same time
+				m.ackLocked(d, api.Ack{Type: api.AckReturn})
+				continue
+			}
+		}
+		if len(m.mu.inbox) == 0 {
+			m.mu.arrived = time.Now()
+		}
+		m.mu.inbox = append(m.mu.inbox, d)
+	}
+	return lost
+}

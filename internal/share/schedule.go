@@ -1,0 +1,196 @@
+package share
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/raftmq/mq/internal/api"
+	"github.com/raftmq/mq/internal/fetch"
+	"github.com/raftmq/mq/internal/mqerr"
+	"github.com/raftmq/mq/internal/request"
+	"github.com/raftmq/mq/internal/route"
+)
+
+// partition is a partition of the member. Member.mu guards the fields that change.
+type partition struct {
+	key   fetch.Key
+	queue api.Queue
+	start api.QueueStart
+
+	held      map[int64]*Delivery
+	acks      []*Delivery // with an outcome that the leader has not confirmed
+	available int         // the leader's estimate
+	paused    bool
+
+	leader  route.Leader // that has answered last
+	calling bool
+	await   *await // that includes it, or nil
+	renewAt time.Time
+
+	// unsure is set at first, and after a failure. The next call names all held records and acquires none.
+	// So a leader that hangs does not take slots from other partitions again.
+	unsure       bool
+	lostResponse bool // the leader may have locked records that the member has not received
+	failures     int
+	retryAt      time.Time
+	err          error // of the last call, if it is final
+}
+
+const (
+	// inboxTime is how long records stay in the inbox if their Poll has ended before they arrived.
+	inboxTime = 100 * time.Millisecond
+	// maxCalls limits the calls in flight.
+	maxCalls = 64
+)
+
+// scheduleLoop starts calls until the member or its endpoint closes.
+func (m *Member) scheduleLoop() {
+	timer := time.NewTimer(0)
+	defer timer.Stop()
+	for {
+		select {
+		case <-m.work:
+		case <-timer.C:
+		case <-m.cfg.Router.Done():
+			m.end(mqerr.ErrClosed)
+		case <-m.ctx.Done():
+		}
+		if m.ctx.Err() != nil {
+			return
+		}
+		m.mu.Lock()
+		timer.Reset(m.scheduleLocked(time.Now()))
+		m.mu.Unlock()
+	}
+}
+
+// freeLocked returns how many records the member may ask for.
+func (m *Member) freeLocked() int {
+	promised := m.mu.requested + len(m.mu.inbox)
+	if m.mu.err != nil || m.mu.bytes >= m.cfg.MaxBufferedBytes || m.mu.polling && promised > 0 {
+		return 0
+	}
+	return max(m.mu.slots-m.mu.running-promised, 0)
+}
+
+// scheduleLocked starts the calls that are due, and returns the time until the next call is.
+func (m *Member) scheduleLocked(now time.Time) time.Duration {
+	wait := time.Hour
+	passed := func(t time.Time) bool {
+		if now.Before(t) {
+			wait = min(wait, t.Sub(now))
+		}
+		return !now.Before(t)
+	}
+	if m.mu.slots == 0 && len(m.mu.inbox) > 0 && passed(m.mu.arrived.Add(inboxTime)) {
+		m.returnInboxLocked()
+	}
+	hungry, first, n := m.freeLocked() > 0, m.mu.turn, len(m.mu.partitions)
+	for i := 0; i < n && m.mu.calls < maxCalls; i++ {
+		p := m.mu.partitions[(first+i)%n]
+		if p.calling || !passed(p.retryAt) {
+			continue
+		}
+		want := 0
+		if !p.unsure && !p.paused { // each outcome may free a key
+			want = min(m.freeLocked(), p.available+len(p.acks), api.MaxAcquire, api.MaxLocks-len(p.held))
+		}
+		if renew := p.unsure || len(p.held) > 0 && passed(p.renewAt); renew || want > 0 || len(p.acks) > 0 {
+			m.acquireLocked(p, want, renew, now)
+		}
+		if want > 0 || m.mu.calls == maxCalls {
+			m.mu.turn = (first + i + 1) % n
+		}
+	}
+	if hungry {
+		m.awaitLocked()
+	}
+	return wait
+}
+
+// failedLocked delays the next call for a partition.
+func (m *Member) failedLocked(p *partition, err error) {
+	p.failures++
+	p.unsure, p.retryAt = true, time.Now().Add(min(request.Backoff.Delay(p.failures), m.cfg.Policy.LockTimeout/6))
+	if p.err = nil; !mayRetry(err) {
+		p.err = err
+	}
+}
+
+// timeout limits a call. A leader that hangs must not use up the time of the locks at the next leader.
+func (m *Member) timeout(failures int) time.Duration {
+	return min(m.cfg.Timeout, m.cfg.Policy.LockTimeout/2*time.Duration(1+min(failures/8, 20)))
+}
+
+// atLeader calls fn with the leader of a partition.
+func (m *Member) atLeader(ctx context.Context, p *partition, fn func(api.Broker) error) (route.Leader, error) {
+	leader, err := m.cfg.Router.Leader(ctx, p.key.Topic, p.key.Partition)
+	if err != nil {
+		return leader, err
+	}
+	if err = fn(leader.Broker); err != nil && m.ctx.Err() == nil {
+		m.cfg.Router.Failed(leader, err)
+	}
+	return leader, err
+}
+
+// await is a call that waits for records at a broker.
+type await struct {
+	api.AwaitRecordsRequest
+	leader     route.Leader
+	partitions []*partition
+	cancel     context.CancelFunc
+}
+
+// awaitLocked makes sure that each partition without records is part of an await.
+func (m *Member) awaitLocked() {
+	empty := func(p *partition) bool { return p.available == 0 && !p.calling && !p.unsure && !p.paused }
+	noSuspect := m.mu.suspects > 0
+	for _, p := range m.mu.partitions {
+		old := m.mu.awaits[p.leader.ID]
+		if !empty(p) || old != nil && p.await == old && old.NoSuspect == noSuspect {
+			continue
+		}
+		if old != nil {
+			old.cancel()
+		}
+		a := &await{leader: p.leader}
+		a.AwaitRecordsRequest = api.AwaitRecordsRequest{Group: m.cfg.GroupID, QueueID: p.queue.QueueID, NoSuspect: noSuspect, MaxWait: m.cfg.MaxWait}
+		for _, other := range m.mu.partitions {
+			if empty(other) && other.leader.ID == p.leader.ID {
+				other.await, a.partitions, a.Partitions = a, append(a.partitions, other), append(a.Partitions, other.queue.TopicPartition)
+			}
+		}
+		ctx, cancel := context.WithTimeout(m.ctx, a.MaxWait+m.timeout(0))
+		a.cancel, m.mu.awaits[p.leader.ID] = cancel, a
+		m.loops.Go(func() { // ends with ctx
+			defer cancel()
+			resp, err := a.leader.Broker.AwaitRecords(ctx, &a.AwaitRecordsRequest)
+			if err != nil && !errors.Is(ctx.Err(), context.Canceled) {
+				m.cfg.Router.Failed(a.leader, err)
+			}
+			m.update(func() { m.finishAwaitLocked(a, resp, err) })
+		})
+	}
+}
+
+func (m *Member) finishAwaitLocked(a *await, resp *api.AwaitRecordsResponse, err error) {
+	current := m.mu.awaits[a.leader.ID] == a
+	if current {
+		delete(m.mu.awaits, a.leader.ID)
+	}
+	if err == nil {
+		for _, found := range resp.Partitions {
+			if p := m.mu.byKey[fetch.Key{Topic: found.Topic, Partition: found.Partition}]; p != nil {
+				p.available = max(found.Available, 1)
+			}
+		}
+	} else if current {
+		for _, p := range a.partitions {
+			if p.await == a {
+				m.failedLocked(p, mqerr.ErrLeaderNotAvailable) // the next call finds the reason
+			}
+		}
+	}
+}
