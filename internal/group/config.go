@@ -79,7 +79,7 @@ func parseNumber(configs map[string]string, name string, least, most int64) (int
 }
 
 // byDuration matches a duration of ISO 8601 in days, hours, minutes and seconds. KIP-1106.
-const byDuration = `^by_duration:P\B(?:(\d+)D)?(?:T\B(?:(\d+)H)?(?:(\d+)M)?(?:(\d+(?:\.\d+)?)S)?)?$`
+var byDuration = regexp.MustCompile(`^by_duration:P\B(?:(\d+)D)?(?:T\B(?:(\d+)H)?(?:(\d+)M)?(?:(\d+(?:\.\d+)?)S)?)?$`)
 
 // parseReset returns a value for api.QueueStart.Timestamp.
 func parseReset(value string, now time.Time) (int64, error) {
@@ -89,7 +89,7 @@ func parseReset(value string, now time.Time) (int64, error) {
 	case "latest":
 		return api.LatestTimestamp, nil
 	}
-	parts := regexp.MustCompile(byDuration).FindStringSubmatch(value) // not global: clients import this package
+	parts := byDuration.FindStringSubmatch(value)
 	if parts == nil {
 		return 0, fmt.Errorf("%w: %s=%q, want earliest, latest, or a duration like by_duration:P1DT12H", mqerr.ErrInvalidConfig, configReset, value)
 	}
