@@ -33,6 +33,8 @@ var conformProduce = []behaviour{
 	{"a record that is sent again gets the producer's topic and a new timestamp", testSendAgain},
 	{"a callback that blocks holds up neither Send nor Close", testBlockedCallback},
 	{"a record with a known id gets the offset of the first record", testDuplicateIDs},
+	{"DeliverAt arrives as a field", testDeliverAtArrives},
+	{"DeliverAt after the retention is refused", testDeliverAtAfterRetention},
 	{"concurrent producers store each id once", testConcurrentIDs},
 	{"invalid ids are refused", testInvalidIDs},
 }

@@ -19,6 +19,7 @@ import (
 	_ "embed" // the schemas
 	"encoding/json"
 	"fmt"
+	"strconv"
 	"time"
 	"unicode/utf8"
 
@@ -52,8 +53,8 @@ func SQLiteSchema() string { return sqliteSchema }
 
 // Write adds records to the outbox. If tx commits, a Relay sends them. Write contacts no broker.
 //
-// It uses Topic, which is required, Key, Value, Headers and Timestamp, whose default is the time of
-// the call. A header named HeaderID is replaced. Write neither changes nor keeps the
+// It uses Topic, which is required, Key, Value, Headers, DeliverAt and Timestamp, whose default is
+// the time of the call. A header named HeaderID is replaced. Write neither changes nor keeps the
 // records, and is safe for concurrent use.
 //
 // Errors for which nothing is written: mq.ErrInvalidTopic; mq.ErrRecordTooLarge above MaxRecordBytes;
@@ -87,6 +88,9 @@ func checkRecord(r *mq.Record) error {
 	if r.ID != "" {
 		return fmt.Errorf("%w: ID must be empty, because the relay uses it for the id of the row", mq.ErrInvalidRecord)
 	}
+	if r.DeliverAt.Year() > 9999 {
+		return fmt.Errorf("%w: DeliverAt is in the year %d", mq.ErrInvalidRecord, r.DeliverAt.Year())
+	}
 	size := len(r.Key) + len(r.Value)
 	for _, h := range r.Headers {
 		if !utf8.ValidString(h.Key) {
@@ -112,6 +116,10 @@ func insert(ctx context.Context, tx *sql.Tx, r *mq.Record) error {
 		if h.Key != HeaderID {
 			headers = append(headers, header(h))
 		}
+	}
+	if !r.DeliverAt.IsZero() { // as the producer stores it, so the table needs no column
+		at := max(r.DeliverAt.Add(time.Millisecond-1).UnixMilli(), 1)
+		headers = append(headers, header{mq.HeaderDeliverAt, strconv.AppendInt(nil, at, 10)})
 	}
 	encoded, err := json.Marshal(headers)
 	if err != nil {

@@ -47,6 +47,18 @@ func TestWrite_PreservesRecords(t *testing.T) {
 	})
 }
 
+func TestWrite_KeepsDeliverAt(t *testing.T) {
+	eachDatabase(t, func(f *fixture) {
+		f.open()
+		at := time.Now().Add(time.Hour).Truncate(time.Second)
+		must(f, f.begin(&mq.Record{Topic: f.topic, DeliverAt: at.Add(-time.Microsecond)}).Commit())
+		f.drain()
+		if got := f.read()[0].DeliverAt; !got.Equal(at) {
+			f.Errorf("DeliverAt is %v, want %v", got, at)
+		}
+	})
+}
+
 func TestWrite_GivesForwardedRecordNewID(t *testing.T) {
 	eachDatabase(t, func(f *fixture) {
 		f.open()

@@ -47,6 +47,14 @@ func (r *Record) size() int {
 	return b.SizeOf(r.Key, r.Value, r.Headers, r.Timestamp) + maxDeltas + len(r.ID)
 }
 
+// deliverAt returns the value of record.HeaderDeliverAt, or 0.
+func (r *Record) deliverAt() int64 {
+	if len(r.Headers) == 0 {
+		return 0
+	}
+	return (&record.Record{Headers: r.Headers}).DeliverAt()
+}
+
 // entry is who waits for a record of a batch. A nil promise means that it was settled
 // before its batch, because its ctx ended.
 type entry struct {

@@ -194,7 +194,14 @@ func (e *Engine) enter(t *topicState, index, n int, rec *Record, en entry, urgen
 	if e.mu.closing {
 		return n, false, mqerr.ErrClosed
 	}
-	switch count = t.ready(); count {
+	count = t.ready()
+	if at := rec.deliverAt(); at > 0 && (t.count == 0 || t.deletesBefore(at)) {
+		if t.recheck == 0 {
+			t.recheck = e.cfg.Router.Want(t.name, false)
+		}
+		count = 0
+	}
+	switch count {
 	case 0:
 		e.appendLocked(t.parked, rec, en, urgent, nil)
 	case n:

@@ -81,6 +81,9 @@ func (e *Engine) tick(news bool) (wants []want, arrived []*topicState, wakeAt ti
 // lookLocked takes over what the Router knows about a topic, and says whether
 // more is needed.
 func (e *Engine) lookLocked(t *topicState, now time.Time) (want, bool) {
+	if t.recheck != 0 && e.cfg.Router.Answered(t.recheck) { // before Cached, which is then at least as new
+		t.recheck = 0
+	}
 	info, ok := e.cfg.Router.Cached(t.name)
 	var lost []*partition // have no place in the topic
 	switch {
@@ -109,7 +112,7 @@ func (e *Engine) lookLocked(t *topicState, now time.Time) (want, bool) {
 		}
 		t.missing = time.Time{}
 	}
-	need := t.count == 0 && len(t.parked.queue) > 0
+	need := (t.count == 0 || t.recheck != 0 && e.cfg.Router.Err() != nil) && len(t.parked.queue) > 0
 	t.parked.trouble = trouble(cmp.Or(e.cfg.Router.Err(), info.Err))
 	for _, p := range t.partitions {
 		need = need || p.leader < 0 && len(p.queue) > 0
@@ -140,7 +143,7 @@ func waits(partitions []*partition) bool {
 func (e *Engine) moveParked(t *topicState) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	for len(t.parked.queue) > 0 {
+	for len(t.parked.queue) > 0 && t.recheck == 0 {
 		t.moving = true
 		batches := t.takeParked()
 		e.mu.Unlock()
@@ -150,7 +153,9 @@ func (e *Engine) moveParked(t *topicState) {
 		e.mu.Lock()
 	}
 	t.moving = false
-	delete(e.mu.active, t.parked)
+	if len(t.parked.queue) == 0 {
+		delete(e.mu.active, t.parked)
+	}
 }
 
 // move gives the records of one parked batch to partitions. Only the loop
@@ -170,6 +175,10 @@ func (e *Engine) move(t *topicState, b *batch) {
 			continue
 		}
 		index, err := e.choose(t.name, en.promise, t.count)
+		if at := r.DeliverAt(); t.deletesBefore(at) {
+			err = fmt.Errorf("%w: it is due at %s, but topic %q keeps records only for %v: raise retention.ms",
+				mqerr.ErrInvalidRecord, time.UnixMilli(at).UTC().Format(time.RFC3339), t.name, t.retention)
+		}
 
 		e.mu.Lock()
 		if err != nil {

@@ -28,6 +28,11 @@ type topicState struct {
 	parked *partition
 	moving bool
 
+	// A delayed record is refused only on new metadata. Until the Router has answered the ticket
+	// recheck, the record and later ones stay parked. recheck is 0 if no record waits for that.
+	retention time.Duration // negative: no limit
+	recheck   uint64
+
 	missing time.Time // since when the brokers say that it is not there; zero when it is
 	wish    uint64    // ticket of what was asked of the Router then
 }
@@ -60,6 +65,12 @@ func (t *topicState) learn(r *rules, info api.TopicInfo, batchBytes int, now tim
 			t.limit = min(t.limit, c.MaxMessageBytes)
 		}
 	}
+	t.retention = -1
+	if _, ok := info.Configs[topic.RetentionMs]; ok {
+		if c, err := topic.Known.Stored(info.Configs); err == nil {
+			t.retention, _ = c.Cleanup()
+		}
+	}
 	for i, info := range info.Partitions {
 		if i == len(t.partitions) {
 			t.partitions = append(t.partitions, newPartition(t, int32(i)))
@@ -69,6 +80,11 @@ func (t *topicState) learn(r *rules, info api.TopicInfo, batchBytes int, now tim
 	for _, p := range t.partitions[t.count:] {
 		p.leader = -1
 	}
+}
+
+// deletesBefore reports whether retention may delete a new record before a time in ms since 1970.
+func (t *topicState) deletesBefore(deliverAt int64) bool {
+	return deliverAt > 0 && t.retention >= 0 && deliverAt-time.Now().UnixMilli() > t.retention.Milliseconds()
 }
 
 // follow takes over where the partition is led. A new leadership deserves a
