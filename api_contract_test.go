@@ -109,6 +109,8 @@ var (
 	_ func(*mq.Admin, context.Context, string, ...mq.TopicPartition) error                             = (*mq.Admin).DeleteOffsets
 	_ func(*mq.Admin, context.Context, string, mq.Start, ...mq.TopicPartition) ([]mq.GroupSeek, error) = (*mq.Admin).PlanGroupSeek
 	_ func(*mq.Admin, context.Context, string, []mq.GroupSeek, bool) error                             = (*mq.Admin).SeekGroup
+	_ func(*mq.Admin, context.Context, string, int, ...mq.TopicPartition) ([]mq.QueuePartition, error) = (*mq.Admin).DescribeQueue
+	_ func(*mq.Admin, context.Context, string, mq.QueueChange) (int64, error)                          = (*mq.Admin).AlterQueue
 	_ mq.RebalanceHook                                                                                 = aHook
 	_                                                                                                  = []mq.GroupState{mq.GroupEmpty, mq.GroupReconciling, mq.GroupStable}
 	_                                                                                                  = []mq.ResetPolicy{mq.ResetEarliest, mq.ResetLatest, mq.ResetNone, mq.ResetAgo(0)}
@@ -117,6 +119,7 @@ var (
 	_                                                                                                  = []string{
 		mq.HeaderDeadLetterError, mq.HeaderDeadLetterTopic, mq.HeaderDeadLetterPartition, mq.HeaderDeadLetterOffset,
 		mq.HeaderDeadLetterTimestamp, mq.HeaderDeadLetterGroup, mq.HeaderDeadLetterAttempts, mq.HeaderDeadLetterOmitted,
+		mq.HeaderDeliverAt, mq.HeaderRedriveGroup,
 	}
 	_ = []string{mq.ConfigRetentionMs, mq.ConfigRetentionBytes, mq.ConfigMaxMessageBytes, mq.ConfigTimestampType, mq.ConfigDedupWindowMs}
 )
@@ -142,6 +145,7 @@ var contract = []any{
 	},
 	mq.ConsumerConfig{
 		Topics: []string{"t"}, Partitions: []int32{1}, GroupID: "g", Start: mq.StartLatest, Reset: mq.ResetNone, Isolation: mq.ReadCommitted, ReadFrom: mq.ReadNearest, Rack: "r",
+		Queue: true, LockTimeout: 1, Unordered: true,
 		TopicPattern: "p", InstanceID: "i", ClientID: "c", SessionTimeout: 1, RebalanceTimeout: 1, Assignor: mq.AssignRange,
 		OnAssigned: aHook, OnRevoked: aHook, OnLost: aHook,
 		MaxBytes: 1, MinBytes: 1, MaxWait: 1, PollInterval: 1, MaxBufferedBytes: 1, AutoCommitInterval: 1, SoftStopTimeout: 1, Timeout: 1, CloseTimeout: 1,
@@ -150,7 +154,7 @@ var contract = []any{
 	mq.RetryPolicy{MaxAttempts: 1, Backoff: 1, MaxBackoff: 1},
 	mq.Record{
 		Topic: "t", Partition: 1, Offset: 1, LeaderEpoch: 1, Key: []byte{1}, Value: []byte{1},
-		Headers: []mq.Header{{Key: "k", Value: []byte{1}}}, ID: "i", Timestamp: time.Now(),
+		Headers: []mq.Header{{Key: "k", Value: []byte{1}}}, ID: "i", Timestamp: time.Now(), DeliverAt: time.Now(), Deliveries: 1,
 	},
 	mq.Header{Key: "k", Value: []byte{1}},
 	mq.TopicPartition{Topic: "t", Partition: 1},
@@ -169,7 +173,12 @@ var contract = []any{
 		BrokerInfo: mq.BrokerInfo{ID: 1}, PeerAddr: "p", DirectoryID: "d", Reachable: true, Unreachable: "u", MetadataVoter: true, Replicas: 1, Leaders: 1,
 		Behind: 1, Waiting: "w", Fenced: "f", Damaged: []string{"t/0: why"}, Leaving: true, FeatureLevel: 1,
 	},
-	mq.GroupInfo{GroupID: "g", State: mq.GroupStable, Members: 1},
+	mq.GroupInfo{GroupID: "g", State: mq.GroupStable, Members: 1, Type: mq.GroupQueue},
+	mq.QueueCounts{Due: 1, Waiting: 1, Locked: 1, Blocked: 1, Rejected: 1, NextDue: time.Unix(1, 0), FirstUnfinished: 1, Accepted: 1, DeadLetters: 1, Deleted: 1},
+	mq.QueuePartition{Topic: "t", Partition: 1, Unknown: true, QueueCounts: mq.QueueCounts{Due: 1}, DeadLetterTopic: "d", Records: []mq.QueuedRecord{{}}},
+	mq.QueuedRecord{Offset: 1, State: mq.RecordDue, Deliveries: 1, Due: time.Unix(1, 0), MemberID: "m", Reason: "r"},
+	mq.QueueChange{Topic: "t", Partition: 1, Action: mq.QueueRetry, Offsets: []int64{1}, AllRetries: true, Reason: "r"},
+	mq.QueueStats{Group: "g", Topic: "t", Partition: 1, QueueCounts: mq.QueueCounts{Due: 1}},
 	mq.GroupDescription{
 		GroupID: "g", State: mq.GroupReconciling, Type: mq.GroupClassic, Coordinator: 1, Epoch: 1, AssignmentEpoch: 1, Assignor: mq.AssignUniform,
 		Members: []mq.GroupMember{{}},
@@ -193,6 +202,7 @@ var contract = []any{
 	mq.BrokerStats{
 		Brokers: 1, Topics: []mq.TopicStats{{Name: "t", Partitions: 1}}, Leaderless: 1, UnderReplicated: 1, ProposalsDropped: 1,
 		SnapshotsSent: 1, SnapshotsReceived: 1, ProduceFailures: []mq.ProduceFailures{{Topic: "t", Reason: "r", Batches: 1}},
+		Queues:     []mq.QueueStats{{}},
 		Groups:     []mq.GroupStats{{Group: "g", Members: 1, Rebalances: 1, Partitions: []mq.GroupPartitionStats{{}}}},
 		Partitions: []mq.PartitionStats{{}}, Connections: 1, ConnectionsRefused: 1, RequestsInFlight: 1, InFlightBytes: 1, HeldBytes: 1, RaftLogBytes: 1,
 		StorageBytes: 1, StorageFsyncs: 1, StorageFsyncTime: 1, StorageL0Files: 1, DiskFreeBytes: 1, LeaderChanges: 1, RaftSnapshots: 1,

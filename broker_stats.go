@@ -14,6 +14,7 @@ type BrokerStats struct {
 	UnderReplicated int              // number of Partitions that this broker leads with fewer reachable voters than required
 
 	Groups []GroupStats // groups that this broker coordinates, by name
+	Queues []QueueStats // queue groups in the partitions that this broker leads, by group, topic and partition
 
 	Connections        int   // open connections of clients, with gRPC or the protocol of Kafka
 	ConnectionsRefused int64 // above MaxConnections
@@ -70,6 +71,14 @@ type GroupPartitionStats struct {
 	Partition int32
 	Committed int64
 	Lag       int64
+}
+
+// QueueStats counts the records of a queue group in a partition. Its totals are replicated, so they
+// continue after a restart and on the next leader.
+type QueueStats struct {
+	Group, Topic string
+	Partition    int32
+	QueueCounts
 }
 
 // PartitionStats describes a replica on this broker.

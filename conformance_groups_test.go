@@ -221,7 +221,7 @@ func testCommittedOffsets(t *testing.T, s *server) {
 		t.Errorf("committed at %v, between %v and now", o.CommitTime, before)
 	}
 	groups, err := s.admin().ListGroups(soon(t))
-	if err != nil || !slices.Contains(groups, mq.GroupInfo{GroupID: name, State: mq.GroupStable, Members: 1}) {
+	if err != nil || !slices.Contains(groups, mq.GroupInfo{GroupID: name, State: mq.GroupStable, Members: 1, Type: mq.GroupConsumer}) {
 		t.Errorf("groups are %v, %v", groups, err)
 	}
 	if stored, err := s.admin().CommittedOffsets(soon(t), name+"-nobody"); err != nil || len(stored) != 0 {

@@ -1,11 +1,14 @@
 package mq
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
+	"sync"
 	"time"
 
 	"github.com/google/uuid"
@@ -34,6 +37,7 @@ type GroupType string
 const (
 	GroupConsumer = GroupType(api.GroupConsumer) // Consumer, and Kafka clients with group.protocol=consumer (KIP-848)
 	GroupClassic  = GroupType(api.GroupClassic)  // other Kafka clients
+	GroupQueue    = GroupType(api.GroupQueue)    // Consumer with Queue, and Kafka's share consumers
 )
 
 // GroupDescription is a consumer group with its members.
@@ -78,11 +82,7 @@ type GroupMember struct {
 func (a *Admin) DescribeGroup(ctx context.Context, groupID string) (GroupDescription, error) {
 	ctx, cancel := adminContext(ctx)
 	defer cancel()
-	var resp *api.DescribeGroupResponse
-	err := a.coordinator(ctx, groupID, mayReadAgain, func(ctx context.Context, b api.Broker) (err error) {
-		resp, err = b.DescribeGroup(ctx, &api.DescribeGroupRequest{Group: groupID})
-		return err
-	})
+	resp, err := a.group(ctx, groupID)
 	if err != nil {
 		return GroupDescription{}, fmt.Errorf("describe group %q: %w", groupID, err)
 	}
@@ -104,6 +104,15 @@ func (a *Admin) DescribeGroup(ctx context.Context, groupID string) (GroupDescrip
 		}
 	}
 	return d, nil
+}
+
+func (a *Admin) group(ctx context.Context, groupID string) (*api.DescribeGroupResponse, error) {
+	var resp *api.DescribeGroupResponse
+	err := a.coordinator(ctx, groupID, mayReadAgain, func(ctx context.Context, b api.Broker) (err error) {
+		resp, err = b.DescribeGroup(ctx, &api.DescribeGroupRequest{Group: groupID})
+		return err
+	})
+	return resp, err
 }
 
 func namesOf(tps []api.TopicPartition) []TopicPartition {
@@ -278,6 +287,9 @@ func (a *Admin) seeksIn(ctx context.Context, name string, to Start, partitions [
 // members, it fails with ErrNonEmptyGroup. With force it stores the offsets anyway, but running
 // members continue at their own positions, and their next commit overwrites the offsets. Errors:
 // ErrUnknownTopicOrPartition, ErrInvalidGroupID.
+//
+// A queue group uses a committed offset only when it first reads a partition. So without force,
+// SeekGroup refuses it with ErrInvalidRequest. Delete the group, seek, and start its consumers.
 func (a *Admin) SeekGroup(ctx context.Context, groupID string, seeks []GroupSeek, force bool) error {
 	ctx, cancel := adminContext(ctx)
 	defer cancel()
@@ -306,6 +318,15 @@ func (a *Admin) seekGroup(ctx context.Context, groupID string, seeks []GroupSeek
 			Offset:         s.To, LeaderEpoch: api.NoEpoch,
 		})
 	}
+	if !force {
+		switch d, err := a.group(ctx, groupID); {
+		case errors.Is(err, ErrUnknownGroup):
+		case err != nil:
+			return err
+		case d.Type == api.GroupQueue:
+			return fmt.Errorf("%w: a queue group uses committed offsets only when it is new: delete the group, seek, and start its consumers", ErrInvalidRequest)
+		}
+	}
 	err := a.coordinator(ctx, groupID, mayChangeAgain, func(ctx context.Context, b api.Broker) error {
 		resp, err := b.CommitOffsets(ctx, req)
 		if err != nil {
@@ -324,6 +345,7 @@ type GroupInfo struct {
 	GroupID string     `json:"group_id"`
 	State   GroupState `json:"state"`
 	Members int        `json:"members"`
+	Type    GroupType  `json:"type"` // empty if the group never had members
 }
 
 // ListGroups returns all groups that have members or offsets, by name.
@@ -358,7 +380,7 @@ func (a *Admin) groupsOfAll(ctx context.Context, found map[string]GroupInfo) err
 		}
 		for _, g := range resp.Groups {
 			if had, ok := found[g.Group]; !ok || int(g.Members) > had.Members {
-				found[g.Group] = GroupInfo{GroupID: g.Group, State: GroupState(g.State), Members: int(g.Members)}
+				found[g.Group] = GroupInfo{GroupID: g.Group, State: GroupState(g.State), Members: int(g.Members), Type: GroupType(g.Type)}
 			}
 		}
 	}
@@ -435,6 +457,9 @@ type PartitionLag struct {
 // GroupLag returns the lag of a group for each partition that its members read or for which it has
 // committed offsets, by topic and partition. Values of leaders that do not answer within two
 // seconds are unknown. Errors: ErrUnknownGroup, ErrInvalidGroupID.
+//
+// For a queue group, Lag is the number of unfinished records, including delayed ones, and
+// CommittedOffset is the offset of the first of them.
 func (a *Admin) GroupLag(ctx context.Context, groupID string) ([]PartitionLag, error) {
 	ctx, cancel := adminContext(ctx)
 	defer cancel()
@@ -460,6 +485,9 @@ func (a *Admin) groupLag(ctx context.Context, groupID string) ([]PartitionLag, e
 	d, err := a.DescribeGroup(ctx, groupID)
 	if err != nil && !errors.Is(err, ErrUnknownGroup) {
 		return nil, err
+	}
+	if d.Type == GroupQueue {
+		return a.queueLag(ctx, groupID)
 	}
 	for _, m := range d.Members {
 		for _, tp := range slices.Concat(m.Assigned, m.Target) {
@@ -501,4 +529,265 @@ func lagsOf(t TopicInfo, committed []CommittedOffset) []PartitionLag {
 		}
 	}
 	return lags
+}
+
+func (a *Admin) queueLag(ctx context.Context, groupID string) ([]PartitionLag, error) {
+	queues, err := a.describeQueue(ctx, groupID, 0, nil)
+	if err != nil {
+		return nil, err
+	}
+	var info TopicInfo
+	lags := make([]PartitionLag, len(queues))
+	for i, q := range queues {
+		if i == 0 || q.Topic != queues[i-1].Topic {
+			if info, err = a.DescribeTopic(ctx, q.Topic); err != nil && !request.UnknownTopic(err) {
+				return nil, err
+			}
+		}
+		l := PartitionLag{Topic: q.Topic, Partition: q.Partition, CommittedOffset: -1, LogStart: -1, HighWatermark: -1, Lag: -1}
+		if int(q.Partition) < len(info.Partitions) {
+			l.LogStart, l.HighWatermark = info.Partitions[q.Partition].LogStart, info.Partitions[q.Partition].HighWatermark
+		}
+		if !q.Unknown {
+			l.CommittedOffset, l.Lag = q.FirstUnfinished, q.Unfinished()
+		}
+		lags[i] = l
+	}
+	return lags, nil
+}
+
+// RecordState is the state of an unfinished record in a queue group.
+type RecordState string
+
+// States of unfinished records.
+const (
+	RecordDue      = RecordState(api.RecordDue)      // waits for a member; includes records that the leader has not examined yet
+	RecordWaiting  = RecordState(api.RecordWaiting)  // waits for a retry, or for its DeliverAt
+	RecordLocked   = RecordState(api.RecordLocked)   // a member has received it
+	RecordBlocked  = RecordState(api.RecordBlocked)  // waits for an earlier record with the same key
+	RecordRejected = RecordState(api.RecordRejected) // its dead letter is not stored yet
+)
+
+// QueueCounts counts the records of a queue group in a partition.
+type QueueCounts struct {
+	// Unfinished records, by RecordState.
+	Due      int64 `json:"due"`
+	Waiting  int64 `json:"waiting"`
+	Locked   int64 `json:"locked"`
+	Blocked  int64 `json:"blocked"`
+	Rejected int64 `json:"rejected"`
+
+	NextDue         time.Time `json:"next_due,omitzero"` // of the first waiting record; zero if there is none
+	FirstUnfinished int64     `json:"first_unfinished"`  // an offset; the high watermark if all records are finished
+
+	// Totals since the group began to read the partition.
+	Accepted    int64 `json:"accepted"`
+	DeadLetters int64 `json:"dead_letters"`
+	Deleted     int64 `json:"deleted"` // by retention or a trim, before they were finished
+}
+
+// Unfinished returns the number of records in all states.
+func (c QueueCounts) Unfinished() int64 { return c.Due + c.Waiting + c.Locked + c.Blocked + c.Rejected }
+
+func queueCounts(c api.QueueCounts) QueueCounts {
+	return QueueCounts{
+		Due: c.Due, Waiting: c.Waiting, Locked: c.Locked, Blocked: c.Blocked, Rejected: c.Rejected,
+		NextDue: dueTime(c.NextDue), FirstUnfinished: c.FirstUnfinished,
+		Accepted: c.Accepted, DeadLetters: c.DeadLetters, Deleted: c.Deleted,
+	}
+}
+
+func dueTime(ms int64) time.Time {
+	if ms <= 0 {
+		return time.Time{}
+	}
+	// A Kafka client can set any time, but JSON has no years after 9999.
+	return time.UnixMilli(min(ms, time.Date(9999, 1, 1, 0, 0, 0, 0, time.UTC).UnixMilli()))
+}
+
+// QueuePartition is the state of a queue group in a partition.
+type QueuePartition struct {
+	Topic     string `json:"topic"`
+	Partition int32  `json:"partition"`
+	Unknown   bool   `json:"unknown,omitempty"` // no leader has answered, so the fields below are zero
+	QueueCounts
+	DeadLetterTopic string `json:"dead_letter_topic"`
+	// Records has due records first, in about the order of their delivery. Then follow waiting records
+	// by time, and locked, blocked and rejected records.
+	Records []QueuedRecord `json:"records,omitempty"`
+}
+
+// QueuedRecord is an unfinished record of a queue group.
+type QueuedRecord struct {
+	Offset     int64       `json:"offset"`
+	State      RecordState `json:"state"`
+	Deliveries int         `json:"deliveries"`          // so far
+	Due        time.Time   `json:"due,omitzero"`        // of a waiting record
+	MemberID   string      `json:"member_id,omitempty"` // of a locked record
+	Reason     string      `json:"reason,omitempty"`    // why the last attempt has failed
+}
+
+// DescribeQueue returns the state of a queue group in the given partitions, or in all partitions of the
+// topics that it has read, by topic and partition. For each partition and RecordState, it lists up to
+// maxRecords records, which is 0 to 4096. A partition is Unknown if its leader does not answer within
+// two seconds. Errors: ErrUnknownGroup, ErrInvalidGroupID; ErrInvalidRequest for another type of
+// group; ErrUnknownTopicOrPartition if the group does not read a given partition.
+func (a *Admin) DescribeQueue(ctx context.Context, groupID string, maxRecords int, tps ...TopicPartition) ([]QueuePartition, error) {
+	ctx, cancel := adminContext(ctx)
+	defer cancel()
+	queues, err := a.describeQueue(ctx, groupID, maxRecords, tps)
+	if err != nil {
+		return nil, fmt.Errorf("describe queue group %q: %w", groupID, err)
+	}
+	return queues, nil
+}
+
+// maxQueueRequests limits the concurrent requests of a DescribeQueue.
+const maxQueueRequests = 64
+
+func (a *Admin) describeQueue(ctx context.Context, groupID string, maxRecords int, tps []TopicPartition) ([]QueuePartition, error) {
+	if maxRecords < 0 || maxRecords > api.MaxAcquire {
+		return nil, fmt.Errorf("%w: %d records: want 0 to %d", ErrInvalidRequest, maxRecords, api.MaxAcquire)
+	}
+	queues, err := a.queues(ctx, groupID, tps)
+	if err != nil {
+		return nil, err
+	}
+	found, errs := make([]QueuePartition, len(queues)), make([]error, len(queues))
+	var all sync.WaitGroup
+	for first := range min(len(queues), maxQueueRequests) {
+		all.Go(func() {
+			for i := first; i < len(queues); i += maxQueueRequests {
+				found[i], errs[i] = a.queuePartition(ctx, &api.DescribeQueueRequest{Queue: queues[i], MaxRecords: maxRecords})
+			}
+		})
+	}
+	all.Wait()
+	return found, cmp.Or(errs...)
+}
+
+// queues returns the given partitions of a queue group, or all of them.
+func (a *Admin) queues(ctx context.Context, groupID string, tps []TopicPartition) ([]api.Queue, error) {
+	d, err := a.group(ctx, groupID)
+	if err != nil {
+		return nil, err
+	}
+	if d.Type != api.GroupQueue {
+		return nil, fmt.Errorf("%w: it is not a queue group", ErrInvalidRequest)
+	}
+	var queues []api.Queue
+	for _, name := range d.QueueTopics {
+		t, err := a.topic(ctx, name)
+		if err != nil && !request.UnknownTopic(err) { // the topic may just have been deleted
+			return nil, err
+		}
+		for p := range int32(len(t.Partitions)) {
+			if len(tps) == 0 || slices.Contains(tps, TopicPartition{name, p}) {
+				tp := api.TopicPartition{Topic: name, TopicID: t.ID, Partition: p}
+				queues = append(queues, api.Queue{TopicPartition: tp, Group: groupID, QueueID: d.QueueID})
+			}
+		}
+	}
+	for _, tp := range tps {
+		if !slices.ContainsFunc(queues, func(q api.Queue) bool { return tp == TopicPartition{q.Topic, q.Partition} }) {
+			return nil, fmt.Errorf("%w: the group does not read %v", ErrUnknownTopicOrPartition, tp)
+		}
+	}
+	return queues, nil
+}
+
+func (a *Admin) queuePartition(ctx context.Context, req *api.DescribeQueueRequest) (QueuePartition, error) {
+	q := QueuePartition{Topic: req.Topic, Partition: req.Partition}
+	patient, cancel := context.WithTimeout(ctx, describePatience)
+	defer cancel()
+	var resp *api.DescribeQueueResponse
+	err := request.Retry(patient, describePatience, fetch.Transient, func(ctx context.Context) error {
+		return request.Leader(ctx, a.router, req.TopicPartition, func(b api.Broker) (err error) {
+			resp, err = b.DescribeQueue(ctx, req)
+			return err
+		})
+	})
+	if err != nil {
+		if q.Unknown = true; patient.Err() != nil && ctx.Err() == nil {
+			return q, nil
+		}
+		return q, fmt.Errorf("%s/%d: %w", q.Topic, q.Partition, err)
+	}
+	q.QueueCounts, q.DeadLetterTopic = queueCounts(resp.QueueCounts), resp.DeadLetterTopic
+	for _, r := range resp.Records {
+		q.Records = append(q.Records, QueuedRecord{
+			Offset: r.Offset, State: RecordState(r.State), Deliveries: int(r.Deliveries), Due: dueTime(r.Due), MemberID: r.MemberID, Reason: r.Reason,
+		})
+	}
+	return q, nil
+}
+
+// QueueAction is a change that an operator makes to records of a queue group.
+type QueueAction string
+
+// Actions for AlterQueue.
+const (
+	QueueRetry  QueueAction = "retry"  // waiting and locked records become due now
+	QueueSkip   QueueAction = "skip"   // the records are finished, without a dead letter
+	QueueReject QueueAction = "reject" // the records become dead letters
+)
+
+// QueueChange is an action for unfinished records of a partition. Set either Offsets or AllRetries.
+type QueueChange struct {
+	Topic      string
+	Partition  int32
+	Action     QueueAction
+	Offsets    []int64
+	AllRetries bool   // all records that wait for a retry; not those that wait for their DeliverAt
+	Reason     string // of QueueReject, for HeaderDeadLetterError. Default "rejected by an operator"
+}
+
+// AlterQueue retries, skips or rejects records of a queue group, also while its members run. A member
+// loses its lock on a changed record. Finished records are ignored. AlterQueue returns the number of
+// changed records, also after an error. Errors: those of DescribeQueue; ErrUnknownGroup if no member
+// has read the partition yet.
+func (a *Admin) AlterQueue(ctx context.Context, groupID string, change QueueChange) (int64, error) {
+	ctx, cancel := adminContext(ctx)
+	defer cancel()
+	changed, err := a.alterQueue(ctx, groupID, change)
+	if err != nil {
+		err = fmt.Errorf("alter queue group %q in %s/%d: %w", groupID, change.Topic, change.Partition, err)
+	}
+	return changed, err
+}
+
+func (a *Admin) alterQueue(ctx context.Context, groupID string, c QueueChange) (changed int64, err error) {
+	ack, known := map[QueueAction]api.AckType{QueueRetry: api.AckRelease, QueueSkip: api.AckAccept, QueueReject: api.AckReject}[c.Action]
+	switch {
+	case !known:
+		return 0, fmt.Errorf("%w: action %q is none of retry, skip, reject", ErrInvalidRequest, c.Action)
+	case c.AllRetries == (len(c.Offsets) > 0):
+		return 0, fmt.Errorf("%w: set either Offsets or AllRetries", ErrInvalidRequest)
+	case !c.AllRetries && slices.Min(c.Offsets) < 0:
+		return 0, fmt.Errorf("%w: offset %d is negative", ErrInvalidRequest, slices.Min(c.Offsets))
+	}
+	queues, err := a.queues(ctx, groupID, []TopicPartition{{c.Topic, c.Partition}})
+	if err != nil {
+		return 0, err
+	}
+	req := &api.AlterQueueRequest{Queue: queues[0], Type: ack}
+	if c.Action == QueueReject {
+		req.Reason = cmp.Or(strings.ToValidUTF8(c.Reason[:min(len(c.Reason), api.MaxReasonBytes)], ""), "rejected by an operator")
+	}
+	for rest := c.Offsets; ; {
+		n := min(len(rest), api.MaxAcquire)
+		req.Offsets, rest = rest[:n], rest[n:]
+		err := request.Retry(ctx, adminDeadline, mayChangeAgain, func(ctx context.Context) error {
+			return request.Leader(ctx, a.router, req.TopicPartition, func(b api.Broker) error {
+				resp, err := b.AlterQueue(ctx, req)
+				if err == nil {
+					changed += resp.Changed
+				}
+				return request.Outcome(err)
+			})
+		})
+		if err != nil || len(rest) == 0 {
+			return changed, err
+		}
+	}
 }

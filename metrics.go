@@ -3,9 +3,11 @@
 package mq
 
 import (
+	"cmp"
 	"net/http"
 	"runtime"
 	"runtime/debug"
+	"slices"
 	"strconv"
 	"time"
 
@@ -121,6 +123,11 @@ var (
 	descLag             = desc("mq_group_lag", "Records of a partition that a group has not committed; only where this broker has a copy.", groupLabels...)
 	descLagSum          = desc("mq_group_lag_sum", "Sum of mq_group_lag over the partitions.", "group")
 	descLagMax          = desc("mq_group_lag_max", "Largest mq_group_lag of the partitions.", "group")
+	descQueued          = desc("mq_queue_records", "Unfinished records of a queue group in the partitions that this broker leads.", "group", "topic", "state")
+	descNextDue         = desc("mq_queue_next_due_time_seconds", "When the first waiting record is due, in seconds since 1970; 0 if no record waits.", groupLabels...)
+	descAccepted        = desc("mq_queue_accepted_total", "Records that a queue group has accepted.", groupLabels...)
+	descDeadLetters     = desc("mq_queue_dead_letters_total", "Records of a queue group that became dead letters.", groupLabels...)
+	descDeleted         = desc("mq_queue_deleted_total", "Records that retention or a trim deleted before a queue group had finished them.", groupLabels...)
 	descInFlight        = desc("mq_requests_in_flight", "gRPC requests not answered yet.", "method")
 	descSnapshots       = desc("mq_raft_snapshots_total", "Snapshots: the raft log was cut, or one was sent to a broker far behind, or received.", "kind")
 )
@@ -206,6 +213,7 @@ func (c *brokerCollector) Collect(ch chan<- prometheus.Metric) {
 		gauge(descLagSum, float64(sum), g.Group)
 		gauge(descLagMax, float64(most), g.Group)
 	}
+	collectQueues(s.Queues, gauge, counter)
 	for _, f := range s.ProduceFailures {
 		counter(descFailed, f.Batches, f.Topic, f.Reason)
 	}
@@ -235,6 +243,29 @@ func (c *brokerCollector) Collect(ch chan<- prometheus.Metric) {
 		fenced = 1
 	}
 	value("mq_storage_read_only", "1 while the broker refuses to append for lack of space.", fenced)
+}
+
+// collectQueues exports the counts of queue groups. Totals are by partition, because their sum on a
+// broker would jump when a leader moves.
+func collectQueues(queues []QueueStats, gauge func(*prometheus.Desc, float64, ...string), counter func(*prometheus.Desc, int64, ...string)) {
+	sums := map[[3]string]int64{} // by the labels of descQueued
+	for i, q := range queues {
+		for state, n := range map[RecordState]int64{
+			RecordDue: q.Due, RecordWaiting: q.Waiting, RecordLocked: q.Locked, RecordBlocked: q.Blocked, RecordRejected: q.Rejected,
+		} {
+			sums[[3]string{q.Group, q.Topic, string(state)}] += n
+		}
+		if i < maxPartitionSeries {
+			labels := []string{q.Group, q.Topic, strconv.Itoa(int(q.Partition))}
+			gauge(descNextDue, float64(max(q.NextDue.UnixMilli(), 0))/1000, labels...)
+			counter(descAccepted, q.Accepted, labels...)
+			counter(descDeadLetters, q.DeadLetters, labels...)
+			counter(descDeleted, q.Deleted, labels...)
+		}
+	}
+	for labels, n := range sums {
+		gauge(descQueued, float64(n), labels[:]...)
+	}
 }
 
 // maxPartitionSeries is the number of partitions above which a broker exports no metrics for single
@@ -282,6 +313,12 @@ func (b *Broker) Stats() BrokerStats {
 		}
 		s.Groups = append(s.Groups, group)
 	}
+	for _, q := range b.node.QueueStats() {
+		s.Queues = append(s.Queues, QueueStats{q.Group, q.Topic, q.Partition, queueCounts(q.QueueCounts)})
+	}
+	slices.SortFunc(s.Queues, func(a, b QueueStats) int {
+		return cmp.Or(cmp.Compare(a.Group, b.Group), cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
+	})
 	for _, f := range n.ProduceFailures {
 		s.ProduceFailures = append(s.ProduceFailures, ProduceFailures(f))
 	}

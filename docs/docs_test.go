@@ -175,6 +175,14 @@ func TestMetrics_DocumentedOnesMatchBroker(t *testing.T) {
 	if err := consumer.Commit(t.Context(), records...); err != nil {
 		t.Fatal(err)
 	}
+	worker, err := mq.NewConsumer(client, mq.ConsumerConfig{Topics: []string{"t"}, GroupID: "q", Queue: true})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer worker.Close()
+	if _, err := worker.Poll(t.Context(), 1); err != nil {
+		t.Fatal(err)
+	}
 	if _, err := mq.NewAdmin(client).DescribeTopic(t.Context(), "none"); err == nil {
 		t.Fatal("a topic that is not there is described")
 	}

@@ -155,3 +155,15 @@ func TrimTopic(ctx context.Context, b api.Broker, qs []Query) ([]Result, error) 
 	}
 	return complete(results, qs)
 }
+
+// Leader calls fn with the leader of a partition. It is one attempt.
+func Leader(ctx context.Context, r *route.Router, tp api.TopicPartition, fn func(api.Broker) error) error {
+	l, err := r.Leader(ctx, tp.Topic, tp.Partition)
+	if err != nil {
+		return err
+	}
+	if err = fn(l.Broker); err != nil {
+		r.Failed(l, err)
+	}
+	return err
+}

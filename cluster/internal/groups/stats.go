@@ -54,6 +54,9 @@ func (c *Coordinator) Stats() (out []Stats) {
 			if !ok || t == nil || int(partition) >= len(t.Partitions) {
 				return nil
 			}
+			if state, ok := states[name]; ok && typeOf(state) == api.GroupQueue {
+				return nil // its committed offsets never advance
+			}
 			p := PartitionStats{Topic: t.Name, Partition: partition, Committed: o.offset, Lag: -1}
 			if end, ok := c.broker.LogEnd(t.Partitions[partition].ID); ok {
 				p.Lag = max(end-o.offset, 0)
