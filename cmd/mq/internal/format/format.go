@@ -4,10 +4,11 @@
 //	%t topic    %k key    %v value    %h{ %k=%v } each header by the inner pattern
 //	%T %K %V    their lengths in bytes, -1 for null; %H the number of headers
 //	%p partition    %o offset    %e leader epoch    %d timestamp, ms since 1970
+//	%D deliveries in a queue group    %w DeliverAt, ms since 1970, 0 for none
 //	%%  a percent sign    \n \t \r \\ \xAB  bytes
 //
 // %t, %k and %v can be followed by {hex} or {base64}, %d by {rfc3339}. The verbs are those
-// of rpk and kgo.
+// of rpk and kgo, except %D and %w.
 package format
 
 import (
@@ -82,6 +83,10 @@ func appendItems(dst []byte, items []item, r *mq.Record, key, value []byte) []by
 			dst = strconv.AppendInt(dst, int64(r.Partition), 10)
 		case 'o':
 			dst = strconv.AppendInt(dst, r.Offset, 10)
+		case 'D':
+			dst = strconv.AppendInt(dst, int64(r.Deliveries), 10)
+		case 'w':
+			dst = strconv.AppendInt(dst, max(r.DeliverAt.UnixMilli(), 0), 10)
 		case 'e':
 			dst = strconv.AppendInt(dst, int64(r.LeaderEpoch), 10)
 		}

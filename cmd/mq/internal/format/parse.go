@@ -109,8 +109,8 @@ func parseVerb(s string, header bool) (item, string, error) {
 		codings = map[string]coding{"{hex}": hexadecimal, "{base64}": base64text}
 	case it.verb == 'd':
 		codings = map[string]coding{"{rfc3339}": rfc3339}
-	case strings.IndexByte("TKVHpoe", it.verb) < 0:
-		return item{}, "", fmt.Errorf("no verb %%%c; there are %%t %%T %%k %%K %%v %%V %%h %%H %%p %%o %%e %%d %%%%", it.verb)
+	case strings.IndexByte("TKVHpoeDw", it.verb) < 0:
+		return item{}, "", fmt.Errorf("no verb %%%c; there are %%t %%T %%k %%K %%v %%V %%h %%H %%p %%o %%e %%d %%D %%w %%%%", it.verb)
 	}
 	for name, c := range codings {
 		if rest, ok := strings.CutPrefix(s, name); ok {

@@ -230,6 +230,10 @@ func (f *frame) setNumber(verb byte, n int64) error {
 		f.rec.Partition = int32(n)
 	case 'o':
 		f.rec.Offset = n
+	case 'w':
+		if n > 0 {
+			f.rec.DeliverAt = time.UnixMilli(n)
+		}
 	case 'e':
 		f.rec.LeaderEpoch = int32(n)
 	case 'd':

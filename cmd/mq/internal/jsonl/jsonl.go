@@ -19,7 +19,8 @@ import (
 	"github.com/raftmq/mq"
 )
 
-// Append appends r and a newline to dst. All fields are always present.
+// Append appends r and a newline to dst. All fields are always present, except deliver_at and
+// deliveries.
 func Append(dst []byte, r *mq.Record) []byte {
 	dst = appendText(append(dst, '{'), "topic", []byte(r.Topic))
 	dst = append(dst, `,"partition":`...)
@@ -30,6 +31,12 @@ func Append(dst []byte, r *mq.Record) []byte {
 	}
 	dst = strconv.AppendInt(append(dst, `,"offset":`...), r.Offset, 10)
 	dst = appendTime(append(dst, `,"timestamp":`...), r.Timestamp)
+	if !r.DeliverAt.IsZero() {
+		dst = appendTime(append(dst, `,"deliver_at":`...), r.DeliverAt)
+	}
+	if r.Deliveries > 0 {
+		dst = strconv.AppendInt(append(dst, `,"deliveries":`...), int64(r.Deliveries), 10)
+	}
 	dst = appendText(append(dst, ','), "key", r.Key)
 	dst = appendText(append(dst, ','), "value", r.Value)
 	dst = append(dst, `,"headers":[`...)

@@ -45,10 +45,12 @@ func Read(r io.Reader) iter.Seq2[*mq.Record, error] {
 }
 
 type line struct {
-	Topic     string          `json:"topic"`
-	Partition *int32          `json:"partition"`
-	Offset    *int64          `json:"offset"`
-	Timestamp json.RawMessage `json:"timestamp"`
+	Topic      string          `json:"topic"`
+	Partition  *int32          `json:"partition"`
+	Offset     *int64          `json:"offset"`
+	Timestamp  json.RawMessage `json:"timestamp"`
+	DeliverAt  json.RawMessage `json:"deliver_at"`
+	Deliveries uint            `json:"deliveries"` // ignored
 	pair
 	Headers []pair `json:"headers"`
 }
@@ -87,6 +89,9 @@ func parse(text []byte) (*mq.Record, error) {
 	var err error
 	if rec.Timestamp, err = parseTime(l.Timestamp); err != nil {
 		return nil, err
+	}
+	if rec.DeliverAt, err = parseTime(l.DeliverAt); err != nil {
+		return nil, fmt.Errorf("deliver_at: %w", err)
 	}
 	if rec.Key, rec.Value, err = l.bytes(); err != nil {
 		return nil, err

@@ -10,7 +10,7 @@ import (
 	"unicode/utf16"
 )
 
-var names = []string{"topic", "partition", "offset", "timestamp", "headers", "key", "key_b64", "value", "value_b64"}
+var names = []string{"topic", "partition", "offset", "timestamp", "deliver_at", "deliveries", "headers", "key", "key_b64", "value", "value_b64"}
 
 // checkStrict rejects what encoding/json silently changes: repeated fields, field names in
 // other letter case, and invalid surrogate pairs. text must be valid JSON.

@@ -72,10 +72,15 @@ prints the records from the group's committed offset to the current end.
 that match all filters. An expression (https://golang.org/s/re2syntax) can match any
 part of the text; use ^ and $ to match all of it. Null counts as empty.
 
+--queue makes the group a queue group, whose members share records instead of
+partitions. Printed records are accepted, so no other member gets them. --exit ends
+when no record is due or locked. Ranges, --partitions and filters are refused.
+
 --format json prints JSON lines, which mq produce -i json reads without loss.
 Any other format is a pattern: %t topic  %p partition  %o offset  %k key  %v value
   %h{ %k=%v } headers  %d timestamp in ms since 1970 (%d{rfc3339})
   %e leader epoch  %T %K %V lengths  %H number of headers  %%
+  %D deliveries in a queue group  %w time of a delayed record in ms, or 0
   \n \t \r \\ \xAB;  %k{hex} and %v{base64} encode`,
 		Args:              cli.SomeArgs("TOPIC"),
 		ValidArgsFunction: app.CompleteTopics(0),
@@ -100,6 +105,7 @@ Any other format is a pattern: %t topic  %p partition  %o offset  %k key  %v val
 	cmd.Flags().StringVarP(&flags.format, "format", "f", DefaultFormat, "json, or the `pattern` of each record")
 	cmd.Flags().StringVarP(&flags.group, "group", "g", "", "join the consumer group of this `name`: share partitions, and commit offsets")
 	_ = cmd.RegisterFlagCompletionFunc("group", app.CompleteGroups(0))
+	cmd.Flags().BoolVar(&flags.queue, "queue", false, "with --group: take records from a queue group, and accept the printed ones")
 	cmd.Flags().Int32SliceVarP(&flags.partitions, "partitions", "p", nil, "read only partitions with these `numbers`, as in 0,2, without joining the group")
 	cmd.Flags().TextVar(&flags.from, "read-from", mq.ReadLeader, "`broker` to read from: leader, or nearest, which is one in the same --rack")
 	cmd.Flags().StringVar(&flags.rack, "rack", "", "`name` of the rack where this program runs, for --read-from nearest")
@@ -110,7 +116,7 @@ Any other format is a pattern: %t topic  %p partition  %o offset  %k key  %v val
 type flags struct {
 	offsets, format, group string
 	number, tail           int
-	exit, follow           bool
+	exit, follow, queue    bool
 	timeout                time.Duration
 	partitions             []int32
 	filter                 FilterFlags
@@ -128,6 +134,9 @@ func (f *flags) options(cmd *cobra.Command, cfg mq.ConsumerConfig, topics []stri
 	}
 	if changed("group") {
 		opt.Config.GroupID = f.group
+	}
+	if changed("queue") {
+		opt.Config.Queue = f.queue
 	}
 	if changed("read-from") {
 		opt.Config.ReadFrom = f.from

@@ -32,6 +32,9 @@ var (
 // Run prints records until the range or the limit is reached, ctx ends, or the reader of
 // stdout is gone.
 func Run(ctx context.Context, app *cli.App, client mq.ClientConfig, opt Options) (err error) {
+	if err := opt.checkQueue(); err != nil {
+		return cli.UsageError(err)
+	}
 	if opt.commits() && term.ClosedAtStart(app.Out) {
 		return errors.New("stdout is closed, or a null device that can be read: what nobody gets must not be stored as read (to throw it away, say >/dev/null)")
 	}
@@ -90,6 +93,9 @@ type Reader struct {
 // Run reads until the range is finished or ctx ends, and commits at the end.
 func (c *Reader) Run(ctx context.Context, e mq.Endpoint) error {
 	c.missing = map[string]bool{}
+	if c.Options.Config.Queue {
+		return c.runQueue(ctx, e)
+	}
 	ranges, err := c.plan(ctx)
 	if err != nil || c.finished() {
 		return c.result(ctx, err)

@@ -39,7 +39,7 @@ func (c *Reader) probe(ctx context.Context) error {
 			c.App.Infof("topic %s is gone, waiting for a new one", topic)
 		}
 	}
-	if c.Options.bounded() {
+	if len(c.open) > 0 && c.Options.bounded() {
 		if err := c.dropFinished(ctx); err != nil {
 			return c.reportOutage(ctx)
 		}
@@ -51,7 +51,7 @@ func (c *Reader) probe(ctx context.Context) error {
 // crashed member keeps them until its session expires.
 func (c *Reader) reportBlocked(ctx context.Context) {
 	group := c.Options.Config.GroupID
-	if group == "" || c.blocked || len(c.Options.Config.Partitions) > 0 || len(c.consumer.Assignment()) > 0 {
+	if group == "" || c.Options.Config.Queue || c.blocked || len(c.Options.Config.Partitions) > 0 || len(c.consumer.Assignment()) > 0 {
 		return
 	}
 	d, err := c.Admin.DescribeGroup(ctx, group)

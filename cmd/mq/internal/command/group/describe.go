@@ -20,10 +20,13 @@ type description struct {
 	mq.GroupDescription
 	Lag    int64      `json:"lag"` // of all topics; -1: unknown
 	Topics []topicLag `json:"topics"`
+
+	Queue []mq.QueuePartition `json:"queue,omitempty"` // of a queue group
 }
 
 func newDescribe(app *cli.App) *cobra.Command {
-	return cli.ShowCommand(app, &cobra.Command{
+	var records int
+	cmd := cli.ShowCommand(app, &cobra.Command{
 		Use:   "describe GROUP",
 		Short: "Show the members and offsets of a group",
 		Long: `Show the coordinator of a group, its members, and the offset in each partition.
@@ -33,15 +36,30 @@ For each member:
   GIVES UP   those of them that move to other members in a rebalance
   GETS       partitions that it gets when other members have given them up
   HEARD      time since its last heartbeat
-  EXPIRES    when it is removed from the group if there is no other heartbeat`,
+  EXPIRES    when it is removed from the group if there is no other heartbeat
+
+For each partition of a queue group, the number of records that:
+  DUE        wait for a member
+  LOCKED     members are working on
+  WAITING    wait for a retry or are delayed; the first of them until NEXT DUE
+  BLOCKED    wait for an earlier record with the same key
+  REJECTED   are on their way to the dead-letter topic
+  ACCEPTED   were finished
+  DEAD       became dead letters
+  DELETED    retention or a trim deleted before they were finished`,
 		Args:              cli.ExactArgs("GROUP"),
 		ValidArgsFunction: app.CompleteGroups(1),
 	}, func(ctx context.Context, a *mq.Admin, args []string) (description, error) {
-		return describeGroup(ctx, a, args[0])
+		return describeGroup(ctx, a, args[0], records)
 	}, func(t *cli.Table, d description) { d.table(t) })
+	cmd.Flags().IntVar(&records, "records", 0, "of a queue group: list up to `N` unfinished records for each partition and state")
+	return cmd
 }
 
-func describeGroup(ctx context.Context, a *mq.Admin, groupID string) (description, error) {
+func describeGroup(ctx context.Context, a *mq.Admin, groupID string, records int) (description, error) {
+	if records < 0 || records > maxListed {
+		return description{}, cli.UsageError(fmt.Errorf("bad --records %d: want 0 to %d", records, maxListed))
+	}
 	d, err := a.DescribeGroup(ctx, groupID)
 	if err != nil {
 		return description{}, err
@@ -51,7 +69,13 @@ func describeGroup(ctx context.Context, a *mq.Admin, groupID string) (descriptio
 		return description{}, err
 	}
 	sum := sumLag(groupID, lags)
-	return description{d, sum.Lag, append([]topicLag{}, sum.Topics...)}, nil
+	var queue []mq.QueuePartition
+	if d.Type == mq.GroupQueue || records > 0 {
+		if queue, err = a.DescribeQueue(ctx, groupID, records); err != nil {
+			return description{}, err
+		}
+	}
+	return description{d, sum.Lag, append([]topicLag{}, sum.Topics...), queue}, nil
 }
 
 func (d description) table(t *cli.Table) {
@@ -68,6 +92,10 @@ func (d description) table(t *cli.Table) {
 			t.Row(cli.DashIfEmpty(m.MemberID), cli.DashIfEmpty(m.InstanceID), cli.DashIfEmpty(m.ClientID), m.Epoch,
 				formatPartitions(assignment.CurrentPartitions(m)), formatPartitions(m.Revoking), formatPartitions(assignment.PendingPartitions(m)), sinceHeartbeat(m), expiry(m))
 		}
+	}
+	if len(d.Queue) > 0 {
+		queueTables(t, d.Queue)
+		return
 	}
 	if len(d.Topics) == 0 {
 		return

@@ -22,7 +22,7 @@ func NewCommand(app *cli.App) *cobra.Command {
 		Use:   "group",
 		Short: "Show consumer groups and change their offsets",
 	}, newList(app), newDescribe(app), newLag(app), newPeek(app), newSeek(app),
-		newDelete(app), newDeleteOffsets(app))
+		newRetry(app), newSkip(app), newDelete(app), newDeleteOffsets(app))
 }
 
 func newList(app *cli.App) *cobra.Command {
@@ -34,9 +34,9 @@ func newList(app *cli.App) *cobra.Command {
 	}, func(ctx context.Context, a *mq.Admin, _ []string) ([]mq.GroupInfo, error) {
 		return a.ListGroups(ctx)
 	}, func(t *cli.Table, groups []mq.GroupInfo) {
-		t.Header("GROUP", "STATE", "MEMBERS")
+		t.Header("GROUP", "STATE", "MEMBERS", "TYPE")
 		for _, g := range groups {
-			t.Row(term.Printable(g.GroupID), g.State, g.Members)
+			t.Row(term.Printable(g.GroupID), g.State, g.Members, cli.DashIfEmpty(string(g.Type)))
 		}
 	})
 }

@@ -58,7 +58,8 @@ func newLag(app *cli.App) *cobra.Command {
 		Short: "Show the lag of a group, or of all groups",
 		Long: `Show the lag of a group: the number of records after its committed offsets, for each
 topic that its members read or for which it has offsets. Partitions without a committed
-offset count from their oldest record. Without GROUP, show all groups.
+offset count from their oldest record. The lag of a queue group is the number of its
+unfinished records, including delayed ones. Without GROUP, show all groups.
 
 With --fail-above N, the exit code is 5 if the total lag is above N, or if a partition
 has no leader.`,

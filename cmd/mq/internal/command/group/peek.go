@@ -3,6 +3,7 @@ package group
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -28,7 +29,10 @@ func newPeek(app *cli.App) *cobra.Command {
 		Short: "Print the next records of a group",
 		Long: `Print the records after the committed offset of each partition of a group, or the
 oldest ones if there is no committed offset. This changes no offset. A member may
-already be processing these records. --format is that of mq consume.`,
+already be processing these records. --format is that of mq consume.
+
+For a queue group, print the due records, and then the waiting ones. This locks no
+record and counts no delivery. mq group describe --records lists all states.`,
 		Example: `  mq group peek printers --topic jobs -p 3 -n 5
   mq group peek printers -f json`,
 		Args:              cli.ExactArgs("GROUP"),
@@ -71,6 +75,10 @@ func peek(ctx context.Context, app *cli.App, f config.File, groupID string, sele
 	if err != nil {
 		return err
 	}
+	d, err := describeOrEmpty(ctx, a, groupID)
+	if err != nil {
+		return err
+	}
 	var known []mq.TopicPartition
 	unknown, left := 0, false
 	for _, l := range lags {
@@ -82,6 +90,11 @@ func peek(ctx context.Context, app *cli.App, f config.File, groupID string, sele
 		switch {
 		case l.Lag < 0:
 			unknown++
+		case l.Lag > 0 && d.Type == mq.GroupQueue:
+			left = true
+			if err := peekQueue(ctx, app, c, f, groupID, tp, number, format); err != nil {
+				return err
+			}
 		case l.Lag > 0:
 			left = true
 			if err := peekAt(ctx, app, c, f, tp, max(l.CommittedOffset, l.LogStart), number, format); err != nil {
@@ -99,6 +112,46 @@ func peek(ctx context.Context, app *cli.App, f config.File, groupID string, sele
 		app.Infof("group %s has read everything", groupID)
 	}
 	return nil
+}
+
+// peekQueue prints the due and waiting records of a queue group in a partition.
+func peekQueue(ctx context.Context, app *cli.App, c *mq.Client, f config.File, groupID string, tp mq.TopicPartition, number int64, format consume.Printer) error {
+	if number > maxListed {
+		return cli.UsageError(fmt.Errorf("bad --number %d: want at most %d for a queue group", number, maxListed))
+	}
+	found, err := mq.NewAdmin(c).DescribeQueue(ctx, groupID, int(number), tp)
+	if err != nil {
+		return err
+	}
+	if found[0].Unknown {
+		return cli.WithExitCode(cli.ExitPartly, fmt.Errorf("%v has no leader to tell what comes next", tp))
+	}
+	next := slices.DeleteFunc(found[0].Records, func(r mq.QueuedRecord) bool { return r.State != mq.RecordDue && r.State != mq.RecordWaiting })
+	if len(next) == 0 {
+		app.Infof("%v has no due or waiting record", tp)
+	}
+	for next = next[:min(len(next), int(number))]; len(next) > 0; {
+		n := 1 // records that can be read as one range
+		for n < len(next) && next[n].Offset == next[n-1].Offset+1 && next[n].Deliveries == next[0].Deliveries {
+			n++
+		}
+		if err := peekAt(ctx, app, c, f, tp, next[0].Offset, int64(n), withDeliveries{format, next[0].Deliveries}); err != nil {
+			return err
+		}
+		next = next[n:]
+	}
+	return nil
+}
+
+// withDeliveries prints records with a delivery count.
+type withDeliveries struct {
+	consume.Printer
+	count int
+}
+
+func (p withDeliveries) Append(dst []byte, r *mq.Record) []byte {
+	r.Deliveries = p.count
+	return p.Printer.Append(dst, r)
 }
 
 // peekAt prints records of a partition without joining the group.

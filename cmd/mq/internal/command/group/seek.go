@@ -79,6 +79,10 @@ func seek(ctx context.Context, app *cli.App, a *mq.Admin, groupID string, to off
 	if err != nil {
 		return err
 	}
+	if d.Type == mq.GroupQueue && !force {
+		return fmt.Errorf("group %s is a queue group, which uses committed offsets only when it is new: "+
+			"stop its consumers, run mq group delete, seek with --topic, and start the consumers", groupID)
+	}
 	members := len(d.Members)
 	if members > 0 && !force {
 		return nonEmptyError(d, ", or say --force")

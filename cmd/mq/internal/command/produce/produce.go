@@ -7,6 +7,7 @@ import (
 	"io"
 	"iter"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -24,6 +25,7 @@ type flags struct {
 	headers       []string
 	partition     int32
 	rate          int
+	delay         time.Duration
 	quiet         bool
 }
 
@@ -39,7 +41,7 @@ func NewCommand(app *cli.App) *cobra.Command {
 
 --input lines   each line, without its newline, is a value (the default)
         json    JSON lines, as mq consume writes them: key, value, headers, partition,
-                timestamp; key_b64 and value_b64 for binary data
+                timestamp, deliver_at; key_b64 and value_b64 for binary data
         csv     columns key, value, partition, timestamp, header.NAME and - (ignored),
                 named by the first row or by --columns
         raw     each file is one value
@@ -47,7 +49,7 @@ func NewCommand(app *cli.App) *cobra.Command {
 --format reads what mq consume --format prints. A key or value needs its length
 before it or text after it. Headers need their number before them.
   '%k\t%v\n'                                     a key and a value per line
-  '%p %d %K %V %H %k%v%h{%K %V %k%v}\n'          all fields, also binary data
+  '%p %d %w %K %V %H %k%v%h{%K %V %k%v}\n'       all fields, also binary data
 
 The partition of a record is that in the input, else that of its key, else any. If
 a broker is down, the command retries for up to two minutes per record. The first
@@ -101,6 +103,7 @@ ctrl-C stops reading and sends the records read so far, the second exits immedia
 	fs.StringArrayVarP(&flags.headers, "header", "H", nil, "`name=value` to add to each record's headers; may be repeated")
 	fs.StringVar(&flags.null, "null", "", "`text` that stands for null as a key or value; '' makes empty ones null")
 	fs.Int32VarP(&flags.partition, "partition", "p", 0, "send all records to this partition; -1: ignore partitions in the input")
+	fs.DurationVar(&flags.delay, "delay", 0, "`duration` after which queue groups deliver each record; other consumers do not wait")
 	fs.IntVar(&flags.rate, "rate", 0, "maximum number of records per second")
 	fs.BoolVarP(&flags.quiet, "quiet", "q", false, "no progress and no summary, only errors")
 	fs.TextVar(&acks, "acks", mq.AcksAll, "when a record counts as sent: all, leader or none")
@@ -170,6 +173,9 @@ func (f *flags) editor(set func(flag string) bool) (func(*mq.Record), error) {
 	if f.rate < 0 {
 		return nil, fmt.Errorf("--rate %d is negative", f.rate)
 	}
+	if f.delay < 0 {
+		return nil, fmt.Errorf("--delay %v is negative", f.delay)
+	}
 	if set("id") && f.id == "" {
 		return nil, errors.New("--id is empty")
 	}
@@ -191,6 +197,9 @@ func (f *flags) editor(set func(flag string) bool) (func(*mq.Record), error) {
 			r.Key = []byte(f.key)
 		}
 		r.Headers = append(r.Headers, headers...)
+		if f.delay > 0 {
+			r.DeliverAt = time.Now().Add(f.delay)
+		}
 		r.ID = f.id
 		if count++; f.id != "" && count > 1 {
 			r.ID = fmt.Sprintf("%s#%d", f.id, count)

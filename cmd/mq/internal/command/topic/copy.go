@@ -237,7 +237,7 @@ func (c *copier) Add(r *mq.Record) error {
 	if err := c.accept(); err != nil || c.producer == nil {
 		return err
 	}
-	sent := &mq.Record{Partition: r.Partition, Key: r.Key, Value: r.Value, Headers: r.Headers, Timestamp: r.Timestamp}
+	sent := &mq.Record{Partition: r.Partition, Key: r.Key, Value: r.Value, Headers: r.Headers, Timestamp: r.Timestamp, DeliverAt: r.DeliverAt}
 	// Records that were read are sent even if ctx ends; the delivery timeout bounds this.
 	c.producer.SendAsync(context.Background(), sent, c.delivered)
 	return nil

@@ -5,6 +5,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/raftmq/mq/cmd/mq/internal/cli"
+	"github.com/raftmq/mq/cmd/mq/internal/command/redrive"
 )
 
 // NewCommand returns mq topic.
@@ -13,7 +14,7 @@ func NewCommand(app *cli.App) *cobra.Command {
 		Use:   "topic",
 		Short: "Manage topics",
 	}, newCreate(app), newList(app), newDescribe(app), newAlter(app),
-		newAddPartitions(app), newTrim(app), newDelete(app), newCopy(app))
+		newAddPartitions(app), newTrim(app), newDelete(app), newCopy(app), redrive.NewCommand(app))
 }
 
 // topicConfigs documents --set of create and alter.

@@ -78,6 +78,9 @@ consumer:
   # topic_pattern: ""                 # regular expression of further topics that the group reads
   # partitions: []                    # as in [0, 1]; by default those that the group assigns, or all without a group; formerly partition: 0
   group_id: "my-consumer-group"       # default: "", no group and no committed offsets
+  # queue: false                      # a queue group: members share records instead of partitions
+  # lock_timeout: 0s                  # after which a queue group redelivers the records of a crashed member; by default 30s
+  # unordered: false                  # a queue group may deliver records with the same key at the same time
   # instance_id: ""                   # of a static member: it keeps its partitions during a restart
   # client_id: ""                     # name in mq group describe
   # session_timeout: 0s               # time without a heartbeat after which the member is removed; by default 45s
