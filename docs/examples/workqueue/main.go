@@ -3,8 +3,7 @@
 //
 //	go run ./docs/examples/workqueue
 //
-// Workers share the jobs by partition: they are members of one group. When one
-// comes or goes, the others take over its partitions where it left them.
+// The workers are members of a queue group, so any number of them can share one partition.
 package main
 
 import (
@@ -41,10 +40,9 @@ func run(ctx context.Context) error {
 		return err
 	}
 	defer broker.Close()
-	// There can be as many workers at a time as there are partitions.
 	admin := mq.NewAdmin(broker)
-	for topic, partitions := range map[string]int{"jobs": workers, "jobs-failed": 1} {
-		if _, err := admin.CreateTopic(ctx, mq.TopicSpec{Name: topic, Partitions: partitions}); err != nil {
+	for _, topic := range []string{"jobs", "jobs-failed"} {
+		if _, err := admin.CreateTopic(ctx, mq.TopicSpec{Name: topic}); err != nil {
 			return err
 		}
 	}
@@ -72,8 +70,7 @@ func run(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// enqueue sends the jobs. The key keeps those of a customer in order; without
-// one they are spread over the partitions.
+// enqueue sends the jobs. The key keeps the jobs of a customer in order.
 func enqueue(ctx context.Context, e mq.Endpoint) error {
 	producer, err := mq.NewProducer(e, mq.ProducerConfig{Topic: "jobs"})
 	if err != nil {
@@ -89,13 +86,11 @@ func enqueue(ctx context.Context, e mq.Endpoint) error {
 	return producer.SendBatch(ctx, jobs...)
 }
 
-// work does the jobs of some partitions until ctx ends, several at a time, those
-// of a customer one after the other. A job that fails is tried again, and holds
-// up only its customer meanwhile; one that can't be done goes to a topic of its
-// own. A job whose worker died before it was stored as done is done again.
+// work does several jobs at a time until ctx ends. If a job fails or its worker crashes, the broker
+// retries the job, and only its customer waits. After the last attempt it becomes a dead letter.
 func work(ctx context.Context, e mq.Endpoint, done func()) error {
 	consumer, err := mq.NewConsumer(e, mq.ConsumerConfig{
-		Topics: []string{"jobs"}, GroupID: "workers",
+		Topics: []string{"jobs"}, GroupID: "workers", Queue: true,
 		Concurrency:     4,
 		Retry:           mq.RetryPolicy{MaxAttempts: 3, Backoff: time.Millisecond}, // longer in real life
 		DeadLetterTopic: "jobs-failed",
