@@ -50,7 +50,7 @@ func (q *Queue) Acquire(req *api.AcquireRequest) (*api.AcquireResponse, error) {
 
 func (q *Queue) acknowledge(l *lock, ack *api.Ack) {
 	if ack.Type == api.AckRenew {
-		l.deadline, l.extended, l.named = q.now.Monotonic+l.grant.timeout, false, q.requests
+		l.deadline, l.extended, l.named = q.now.Monotonic+l.grant.timeout, 0, q.requests
 		return
 	}
 	switch e := q.locks.remove(l); ack.Type { //nolint:exhaustive // see above

@@ -28,7 +28,7 @@ type lock struct {
 
 	// Not stored:
 	deadline int64 // by Time.Monotonic
-	extended bool  // by Stalled, since the last renewal
+	extended int64 // ms, by Stalled, since the last renewal
 	named    int64 // number of the last request that has renewed it
 }
 
@@ -168,12 +168,12 @@ func (q *Queue) expireLocks() {
 }
 
 // Stalled reports that the leader could not answer requests for some time, so that members could not
-// renew their locks. Each lock gets that time in addition, once between two renewals.
+// renew their locks. Each lock gets the longest such time since its last renewal in addition.
 func (q *Queue) Stalled(d time.Duration) {
 	for _, l := range q.locks.byOffset {
-		if !l.extended {
-			l.deadline += d.Milliseconds()
-			l.extended = true
+		if more := d.Milliseconds() - l.extended; more > 0 {
+			l.deadline += more
+			l.extended += more
 		}
 	}
 }

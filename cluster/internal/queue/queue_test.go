@@ -306,6 +306,17 @@ func TestLock_StalledLeaderExtendsItOnce(t *testing.T) {
 	}
 }
 
+func TestLock_SurvivesALongStallAfterAShortStall(t *testing.T) {
+	l := newLeader(t)
+	l.produce(job{})
+	l.want("a", "0#1")
+	for _, stall := range []time.Duration{time.Second, time.Hour} {
+		l.pass(stall)
+		l.q.Stalled(stall)
+		l.want("b", "")
+	}
+}
+
 func TestLock_OfLostResponseDoesNotCount(t *testing.T) {
 	l := newLeader(t)
 	l.produce(job{}, job{})
