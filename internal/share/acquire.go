@@ -21,12 +21,13 @@ type call struct {
 	partition *partition
 	named     []*Delivery // one for each of Acks
 	sent      time.Time
+	probe     bool
 }
 
 // acquireLocked starts a call that sends outcomes, and asks for up to want records.
 func (m *Member) acquireLocked(p *partition, want int, renew bool, now time.Time) {
 	m.mu.sequence++
-	c := &call{partition: p, sent: now, AcquireRequest: api.AcquireRequest{
+	c := &call{partition: p, sent: now, probe: p.needsProbe(), AcquireRequest: api.AcquireRequest{
 		Queue: p.queue, MemberID: m.id, Policy: m.cfg.Policy, Start: p.start, Sequence: m.mu.sequence, Complete: renew,
 		MaxRecords: want, MaxBytes: m.cfg.MaxBytes, NoSuspect: m.mu.suspects > 0,
 	}}
@@ -35,9 +36,14 @@ func (m *Member) acquireLocked(p *partition, want int, renew bool, now time.Time
 		p.renewAt = now.Add(m.cfg.Policy.LockTimeout / 3)
 	}
 	p.calling = true
-	m.mu.calls++
+	if c.probe {
+		m.mu.probes++
+	}
 	m.mu.requested += want
-	timeout := m.timeout(p.failures)
+	timeout := m.timeout(p.failures / 8)
+	if want > 0 {
+		timeout = m.timeout(p.slow)
+	}
 	m.loops.Go(func() { // ends with ctx
 		ctx, cancel := context.WithTimeout(m.ctx, timeout)
 		defer cancel()
@@ -85,7 +91,10 @@ func (m *Member) send(ctx context.Context, c *call) {
 	}
 	m.update(func() {
 		p.calling = false
-		m.mu.calls--
+		if c.probe {
+			m.mu.probes--
+		}
+		m.notePaceLocked(c, err)
 		m.mu.requested -= c.MaxRecords
 		switch {
 		case m.mu.byKey[p.key] != p: // its topic or group was deleted
@@ -105,6 +114,20 @@ func (m *Member) send(ctx context.Context, c *call) {
 	}
 	if failures == warnAfter {
 		m.log.Warn("partition can't be read, will try again", "topic", p.key.Topic, "partition", p.key.Partition, "err", err)
+	}
+}
+
+// notePaceLocked counts slow calls for records. partition.failures can't count them: the call after a failure
+// needs no commit, and succeeds.
+func (m *Member) notePaceLocked(c *call, err error) {
+	if c.MaxRecords == 0 {
+		return
+	}
+	// Half of the timeout, because a broker may give up before the deadline.
+	if slow := time.Since(c.sent) >= m.timeout(0)/2; slow && err != nil {
+		c.partition.slow++
+	} else if !slow && err == nil {
+		c.partition.slow = 0
 	}
 }
 

@@ -89,6 +89,14 @@ func (m *Member) loseLocked(d *Delivery, why error) {
 	if m.dropLocked(d, d.lost(why)); d.cancel != nil {
 		d.cancel(d.err)
 	}
+	m.noteLostLocked(d)
+}
+
+// noteLostLocked keeps the error of a record that the next Commit would have accepted.
+func (m *Member) noteLostLocked(d *Delivery) {
+	if d.finished && d.ack.Type == 0 && !m.cfg.AutoCommit && m.mu.lost == nil {
+		m.mu.lost = d.err
+	}
 }
 
 // returnInboxLocked returns the records that the reader has not taken.
@@ -125,6 +133,7 @@ func (m *Member) setSlotsLocked(slots int, polling bool) {
 		if d.finished = true; m.cfg.AutoCommit {
 			m.ackLocked(d, api.Ack{Type: api.AckAccept})
 		}
+		m.noteLostLocked(d)
 	}
 	m.mu.slots, m.mu.polling, m.mu.polled = slots, polling, nil
 }
@@ -232,6 +241,7 @@ func (m *Member) Acknowledge(ctx context.Context, locks []Lock, ack api.Ack, fin
 		}
 		if finished {
 			ds = append(ds, m.acceptFinishedLocked()...)
+			errs, m.mu.lost = append(errs, m.mu.lost), nil
 		}
 	})
 	err := m.wait(ctx, func() bool {

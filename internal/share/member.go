@@ -68,7 +68,8 @@ type Member struct {
 		turn       int // index of the partition that gets free slots next
 		awaits     map[int32]*await
 		sequence   uint64
-		calls      int // of Acquire, in flight
+		probes     int // in flight: see partition.needsProbe
+		probeTurn  int // index of the partition that is probed next
 
 		slots     int  // records that the reader wants at a time
 		polling   bool // the reader takes the first response, and then no more
@@ -80,6 +81,7 @@ type Member struct {
 		inbox   []*Delivery // that the reader has not taken yet
 		arrived time.Time   // of the first record in inbox
 		polled  []*Delivery // of the last Poll
+		lost    error       // of a finished record whose lock was lost before Commit
 	}
 }
 

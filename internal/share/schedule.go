@@ -33,6 +33,7 @@ type partition struct {
 	unsure       bool
 	lostResponse bool // the leader may have locked records that the member has not received
 	failures     int
+	slow         int // calls for records that have timed out since the last fast call
 	retryAt      time.Time
 	err          error // of the last call, if it is final
 }
@@ -40,9 +41,13 @@ type partition struct {
 const (
 	// inboxTime is how long records stay in the inbox if their Poll has ended before they arrived.
 	inboxTime = 100 * time.Millisecond
-	// maxCalls limits the calls in flight.
-	maxCalls = 64
+	// maxProbes limits the probes in flight. The slots and the held records limit all other calls, so
+	// they never wait for partitions that hang.
+	maxProbes = 64
 )
+
+// needsProbe reports whether the next call only finds out if the leader answers.
+func (p *partition) needsProbe() bool { return p.unsure && len(p.held) == 0 && !p.lostResponse }
 
 // scheduleLoop starts calls until the member or its endpoint closes.
 func (m *Member) scheduleLoop() {
@@ -87,9 +92,9 @@ func (m *Member) scheduleLocked(now time.Time) time.Duration {
 		m.returnInboxLocked()
 	}
 	hungry, first, n := m.freeLocked() > 0, m.mu.turn, len(m.mu.partitions)
-	for i := 0; i < n && m.mu.calls < maxCalls; i++ {
+	for i := range n {
 		p := m.mu.partitions[(first+i)%n]
-		if p.calling || !passed(p.retryAt) {
+		if p.calling || p.needsProbe() || !passed(p.retryAt) {
 			continue
 		}
 		want := 0
@@ -99,9 +104,15 @@ func (m *Member) scheduleLocked(now time.Time) time.Duration {
 		if renew := p.unsure || len(p.held) > 0 && passed(p.renewAt); renew || want > 0 || len(p.acks) > 0 {
 			m.acquireLocked(p, want, renew, now)
 		}
-		if want > 0 || m.mu.calls == maxCalls {
+		if want > 0 {
 			m.mu.turn = (first + i + 1) % n
 		}
+	}
+	for i := 0; i < n && m.mu.probes < maxProbes; i++ {
+		if p := m.mu.partitions[m.mu.probeTurn%n]; p.needsProbe() && !p.calling && passed(p.retryAt) {
+			m.acquireLocked(p, 0, true, now)
+		}
+		m.mu.probeTurn = (m.mu.probeTurn + 1) % n
 	}
 	if hungry {
 		m.awaitLocked()
@@ -118,9 +129,10 @@ func (m *Member) failedLocked(p *partition, err error) {
 	}
 }
 
-// timeout limits a call. A leader that hangs must not use up the time of the locks at the next leader.
-func (m *Member) timeout(failures int) time.Duration {
-	return min(m.cfg.Timeout, m.cfg.Policy.LockTimeout/2*time.Duration(1+min(failures/8, 20)))
+// timeout limits a call. A leader that hangs must not use up the time of the locks at the next leader. A
+// leader that is only slow needs extensions.
+func (m *Member) timeout(extensions int) time.Duration {
+	return min(m.cfg.Timeout, m.cfg.Policy.LockTimeout/2*time.Duration(1+min(extensions, 20)))
 }
 
 // atLeader calls fn with the leader of a partition.
