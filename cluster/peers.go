@@ -9,6 +9,7 @@ import (
 
 	"github.com/lni/dragonboat/v4/raftpb"
 
+	"github.com/raftmq/mq/cluster/internal/command"
 	"github.com/raftmq/mq/cluster/internal/metadata"
 	"github.com/raftmq/mq/cluster/internal/peer"
 	"github.com/raftmq/mq/cluster/internal/shard"
@@ -90,7 +91,20 @@ func (n *Node) acceptMessage(m *raftpb.Message) bool {
 	if m.Type != raftpb.Replicate || len(m.Entries) == 0 || m.ShardID < metadata.FirstPartitionShardID {
 		return true
 	}
-	return !n.space.DiskFull() || !slices.ContainsFunc(m.Entries, func(e raftpb.Entry) bool { return len(e.Cmd) > shard.MaxUnbudgetedBytes })
+	return !n.space.DiskFull() || !slices.ContainsFunc(m.Entries, needsSpace)
+}
+
+// needsSpace reports whether a fenced broker drops an entry. A fenced leader still proposes changes of
+// queues. They must pass, or no later trim could commit.
+func needsSpace(e raftpb.Entry) bool {
+	if len(e.Cmd) <= shard.MaxUnbudgetedBytes {
+		return false
+	}
+	if e.Type == raftpb.EncodedEntry {
+		e.Cmd = e.Cmd[1:] // dragonboat's header; mq does not compress entries
+	}
+	h, _, err := command.Parse(e.Cmd)
+	return err != nil || h.Kind != command.ChangeQueue
 }
 
 func (n *Node) serveStatus(_ context.Context, q *peer.StatusRequest) (*peer.StatusAnswer, error) {
