@@ -199,9 +199,9 @@ func (c *Client) Addr() string { return c.addr }
 // WaitConnected waits until the broker responds, also if it is not ready to serve. If ctx ends
 // before, the error contains that of ctx, ErrLeaderNotAvailable, and the error of the connection.
 func (c *Client) WaitConnected(ctx context.Context) error {
-	check := grpc_health_v1.NewHealthClient(c.conn)
+	check := &grpc_health_v1.HealthCheckRequest{Service: serviceName}
 	for {
-		_, err := check.Check(withVersion(ctx), &grpc_health_v1.HealthCheckRequest{Service: serviceName}, grpc.WaitForReady(true))
+		err := c.conn.Invoke(withVersion(ctx), grpc_health_v1.Health_Check_FullMethodName, check, new(grpc_health_v1.HealthCheckResponse), grpc.WaitForReady(true))
 		switch {
 		case err == nil:
 			return nil

@@ -7,6 +7,7 @@ import (
 	"io"
 	"maps"
 	"slices"
+	"sort"
 	"sync"
 	"unicode/utf8"
 
@@ -194,7 +195,9 @@ func (s *clientStream) sendUntilFailure(r *produceCall) (unsent *produceCall, er
 	if outcome == nil {
 		outcome = fmt.Errorf("%w: broker %s: %s", mqerr.ErrTimeout, client.addr, status.Convert(s.err).Message())
 	}
-	for _, id := range slices.Sorted(maps.Keys(s.mu.unanswered)) { // no lock: the reader has ended
+	ids := slices.Collect(maps.Keys(s.mu.unanswered)) // no lock: the reader has ended
+	sort.Slice(ids, func(i, j int) bool { return ids[i] < ids[j] })
+	for _, id := range ids {
 		s.pipe.finish(s.mu.unanswered[id], nil, outcome)
 	}
 	return unsent, client.callError(context.Background(), s.err, false)

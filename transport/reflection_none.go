@@ -6,3 +6,5 @@ import "google.golang.org/grpc"
 
 // Client programs have no Server, and importing reflection alone adds 300 kB to them.
 func registerReflection(*grpc.Server) {}
+
+func newHealthServer() healthServer { return nil }

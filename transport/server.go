@@ -14,7 +14,6 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
-	"google.golang.org/grpc/health"
 	"google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/keepalive"
 
@@ -140,6 +139,13 @@ func notNegative[T int | time.Duration](name string, v T) error {
 	return nil
 }
 
+// healthServer is health.Server, which client programs do not import.
+type healthServer interface {
+	grpc_health_v1.HealthServer
+	SetServingStatus(service string, status grpc_health_v1.HealthCheckResponse_ServingStatus)
+	Shutdown()
+}
+
 // Server serves an api.Broker over gRPC, with the standard health and
 // reflection services. All methods are safe for concurrent use.
 type Server struct {
@@ -147,7 +153,7 @@ type Server struct {
 	meter   *meter
 	answers fetchLimit
 	calls   *calls
-	health  *health.Server
+	health  healthServer
 	grpc    *grpc.Server
 	lis     []*limitedListener // that of clients first, if there is one
 
@@ -184,7 +190,7 @@ func Serve(b api.Broker, cfg ServerConfig) (*Server, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, err
 	}
-	s := &Server{cfg: cfg.withDefaults(), health: health.NewServer(), serving: make(chan struct{})}
+	s := &Server{cfg: cfg.withDefaults(), health: newHealthServer(), serving: make(chan struct{})}
 	lis := cfg.Listener
 	if cfg.Addr != "" {
 		var err error

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sort"
 	"sync"
 	"time"
 
@@ -281,7 +282,7 @@ func (m *member) remove(cause error, parts []*fetch.Partition) (lost []fetch.Key
 }
 
 func sorted(keys []fetch.Key) []fetch.Key {
-	slices.SortFunc(keys, fetch.Key.Compare)
+	sort.Slice(keys, func(i, j int) bool { return keys[i].Compare(keys[j]) < 0 })
 	return keys
 }
 

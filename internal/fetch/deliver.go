@@ -2,7 +2,7 @@ package fetch
 
 import (
 	"cmp"
-	"slices"
+	"sort"
 	"strings"
 
 	"github.com/raftmq/mq/internal/api"
@@ -163,8 +163,8 @@ func (s *Set) Progress() (ps []Progress) {
 	for _, p := range s.mu.order {
 		ps = append(ps, Progress{p.tp(), p.finished})
 	}
-	slices.SortFunc(ps, func(a, b Progress) int {
-		return Key{a.Topic, a.Partition}.Compare(Key{b.Topic, b.Partition})
+	sort.Slice(ps, func(i, j int) bool {
+		return Key{ps[i].Topic, ps[i].Partition}.Compare(Key{ps[j].Topic, ps[j].Partition}) < 0
 	})
 	return ps
 }

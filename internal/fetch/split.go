@@ -1,9 +1,9 @@
 package fetch
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
+	"sort"
 
 	"github.com/raftmq/mq/internal/api"
 	"github.com/raftmq/mq/internal/mqerr"
@@ -58,7 +58,7 @@ func newAborted(isolation int8, txns []api.AbortedTxn) *aborted {
 		return &aborted{}
 	}
 	ahead := slices.Clone(txns)
-	slices.SortFunc(ahead, func(a, b api.AbortedTxn) int { return cmp.Compare(a.FirstOffset, b.FirstOffset) })
+	sort.Slice(ahead, func(i, j int) bool { return ahead[i].FirstOffset < ahead[j].FirstOffset })
 	return &aborted{ahead: ahead, now: make(map[int64]bool)}
 }
 

@@ -17,7 +17,8 @@ import (
 
 // Sizes of the programs in testdata/client without symbols, on linux/amd64 with Go 1.26. If the
 // test fails, find out with `go build -ldflags=-dumpdep` which package needs a function. Usually, a
-// client imports a package of the broker that has an init function.
+// client imports a package of the broker that has an init function. slices.SortFunc adds about 15 kB
+// for each type of element, so code of clients that rarely sorts uses sort.Slice.
 const (
 	maxClientBytes    = 27e6
 	maxClientTagBytes = 14e6 // with the build tag mq_client

@@ -1,10 +1,10 @@
 package route
 
 import (
-	"cmp"
 	"context"
 	"maps"
 	"slices"
+	"sort"
 	"sync"
 	"time"
 
@@ -357,5 +357,7 @@ func (r *Router) metadata(ctx context.Context, b api.Broker, addr string, names,
 }
 
 func sortedBrokers(m map[int32]api.BrokerInfo) []api.BrokerInfo {
-	return slices.SortedFunc(maps.Values(m), func(a, b api.BrokerInfo) int { return cmp.Compare(a.ID, b.ID) })
+	all := slices.Collect(maps.Values(m))
+	sort.Slice(all, func(i, j int) bool { return all[i].ID < all[j].ID })
+	return all
 }

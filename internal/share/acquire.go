@@ -168,10 +168,13 @@ func (c *call) decode(resp *api.AcquireResponse) ([]Delivery, error) {
 var errExpired = errors.New("the lock has expired, or an operator has ended it")
 
 // confirmLocked applies the answers to the Acks of a call, and returns the number of lost locks.
-func (m *Member) confirmLocked(c *call, refused []int64) (lost int) {
-	slices.Sort(refused)
+func (m *Member) confirmLocked(c *call, offsets []int64) (lost int) {
+	refused := make(map[int64]bool, len(offsets))
+	for _, offset := range offsets {
+		refused[offset] = true
+	}
 	for i, d := range c.named {
-		switch _, isRefused := slices.BinarySearch(refused, d.Offset); {
+		switch isRefused := refused[d.Offset]; {
 		case !isRefused && c.Acks[i].Type == api.AckRenew:
 			d.renewed = c.sent
 		case !isRefused:

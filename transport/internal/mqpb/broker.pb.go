@@ -5150,6 +5150,60 @@ func (x *Error) GetFacts() *ErrorFacts {
 	return nil
 }
 
+// ErrorInfo has the fields of google.rpc.ErrorInfo that mq uses, and is sent as
+// that type. Google's package would make client programs larger.
+type ErrorInfo struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Reason        string                 `protobuf:"bytes,1,opt,name=reason,proto3" json:"reason,omitempty"`
+	Domain        string                 `protobuf:"bytes,2,opt,name=domain,proto3" json:"domain,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ErrorInfo) Reset() {
+	*x = ErrorInfo{}
+	mi := &file_mq_v1_broker_proto_msgTypes[79]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ErrorInfo) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ErrorInfo) ProtoMessage() {}
+
+func (x *ErrorInfo) ProtoReflect() protoreflect.Message {
+	mi := &file_mq_v1_broker_proto_msgTypes[79]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ErrorInfo.ProtoReflect.Descriptor instead.
+func (*ErrorInfo) Descriptor() ([]byte, []int) {
+	return file_mq_v1_broker_proto_rawDescGZIP(), []int{79}
+}
+
+func (x *ErrorInfo) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *ErrorInfo) GetDomain() string {
+	if x != nil {
+		return x.Domain
+	}
+	return ""
+}
+
 // ErrorFacts are facts of an error that a client can act on: of Error, and as
 // a status detail of a call that failed as a whole.
 type ErrorFacts struct {
@@ -5171,7 +5225,7 @@ type ErrorFacts struct {
 
 func (x *ErrorFacts) Reset() {
 	*x = ErrorFacts{}
-	mi := &file_mq_v1_broker_proto_msgTypes[79]
+	mi := &file_mq_v1_broker_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5183,7 +5237,7 @@ func (x *ErrorFacts) String() string {
 func (*ErrorFacts) ProtoMessage() {}
 
 func (x *ErrorFacts) ProtoReflect() protoreflect.Message {
-	mi := &file_mq_v1_broker_proto_msgTypes[79]
+	mi := &file_mq_v1_broker_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5196,7 +5250,7 @@ func (x *ErrorFacts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ErrorFacts.ProtoReflect.Descriptor instead.
 func (*ErrorFacts) Descriptor() ([]byte, []int) {
-	return file_mq_v1_broker_proto_rawDescGZIP(), []int{79}
+	return file_mq_v1_broker_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *ErrorFacts) GetLeader() int32 {
@@ -5254,7 +5308,7 @@ type Queue struct {
 
 func (x *Queue) Reset() {
 	*x = Queue{}
-	mi := &file_mq_v1_broker_proto_msgTypes[80]
+	mi := &file_mq_v1_broker_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5266,7 +5320,7 @@ func (x *Queue) String() string {
 func (*Queue) ProtoMessage() {}
 
 func (x *Queue) ProtoReflect() protoreflect.Message {
-	mi := &file_mq_v1_broker_proto_msgTypes[80]
+	mi := &file_mq_v1_broker_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5279,7 +5333,7 @@ func (x *Queue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Queue.ProtoReflect.Descriptor instead.
 func (*Queue) Descriptor() ([]byte, []int) {
-	return file_mq_v1_broker_proto_rawDescGZIP(), []int{80}
+	return file_mq_v1_broker_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *Queue) GetTopicPartition() *TopicPartition {
@@ -5322,7 +5376,7 @@ type QueuePolicy struct {
 
 func (x *QueuePolicy) Reset() {
 	*x = QueuePolicy{}
-	mi := &file_mq_v1_broker_proto_msgTypes[81]
+	mi := &file_mq_v1_broker_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5334,7 +5388,7 @@ func (x *QueuePolicy) String() string {
 func (*QueuePolicy) ProtoMessage() {}
 
 func (x *QueuePolicy) ProtoReflect() protoreflect.Message {
-	mi := &file_mq_v1_broker_proto_msgTypes[81]
+	mi := &file_mq_v1_broker_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5347,7 +5401,7 @@ func (x *QueuePolicy) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueuePolicy.ProtoReflect.Descriptor instead.
 func (*QueuePolicy) Descriptor() ([]byte, []int) {
-	return file_mq_v1_broker_proto_rawDescGZIP(), []int{81}
+	return file_mq_v1_broker_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *QueuePolicy) GetLockTimeout() *durationpb.Duration {
@@ -5415,7 +5469,7 @@ type Acks struct {
 
 func (x *Acks) Reset() {
 	*x = Acks{}
-	mi := &file_mq_v1_broker_proto_msgTypes[82]
+	mi := &file_mq_v1_broker_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5427,7 +5481,7 @@ func (x *Acks) String() string {
 func (*Acks) ProtoMessage() {}
 
 func (x *Acks) ProtoReflect() protoreflect.Message {
-	mi := &file_mq_v1_broker_proto_msgTypes[82]
+	mi := &file_mq_v1_broker_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5440,7 +5494,7 @@ func (x *Acks) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Acks.ProtoReflect.Descriptor instead.
 func (*Acks) Descriptor() ([]byte, []int) {
-	return file_mq_v1_broker_proto_rawDescGZIP(), []int{82}
+	return file_mq_v1_broker_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *Acks) GetOffsets() []int64 {
@@ -5513,7 +5567,7 @@ type AcquireRequest struct {
 
 func (x *AcquireRequest) Reset() {
 	*x = AcquireRequest{}
-	mi := &file_mq_v1_broker_proto_msgTypes[83]
+	mi := &file_mq_v1_broker_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5525,7 +5579,7 @@ func (x *AcquireRequest) String() string {
 func (*AcquireRequest) ProtoMessage() {}
 
 func (x *AcquireRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_mq_v1_broker_proto_msgTypes[83]
+	mi := &file_mq_v1_broker_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5538,7 +5592,7 @@ func (x *AcquireRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcquireRequest.ProtoReflect.Descriptor instead.
 func (*AcquireRequest) Descriptor() ([]byte, []int) {
-	return file_mq_v1_broker_proto_rawDescGZIP(), []int{83}
+	return file_mq_v1_broker_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *AcquireRequest) GetQueue() *Queue {
@@ -5640,7 +5694,7 @@ type AcquireResponse struct {
 
 func (x *AcquireResponse) Reset() {
 	*x = AcquireResponse{}
-	mi := &file_mq_v1_broker_proto_msgTypes[84]
+	mi := &file_mq_v1_broker_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5652,7 +5706,7 @@ func (x *AcquireResponse) String() string {
 func (*AcquireResponse) ProtoMessage() {}
 
 func (x *AcquireResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_mq_v1_broker_proto_msgTypes[84]
+	mi := &file_mq_v1_broker_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5665,7 +5719,7 @@ func (x *AcquireResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AcquireResponse.ProtoReflect.Descriptor instead.
 func (*AcquireResponse) Descriptor() ([]byte, []int) {
-	return file_mq_v1_broker_proto_rawDescGZIP(), []int{84}
+	return file_mq_v1_broker_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *AcquireResponse) GetLost() []int64 {
@@ -5732,7 +5786,7 @@ type AwaitRecordsRequest struct {
 
 func (x *AwaitRecordsRequest) Reset() {
 	*x = AwaitRecordsRequest{}
-	mi := &file_mq_v1_broker_proto_msgTypes[85]
+	mi := &file_mq_v1_broker_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5744,7 +5798,7 @@ func (x *AwaitRecordsRequest) String() string {
 func (*AwaitRecordsRequest) ProtoMessage() {}
 
 func (x *AwaitRecordsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_mq_v1_broker_proto_msgTypes[85]
+	mi := &file_mq_v1_broker_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5757,7 +5811,7 @@ func (x *AwaitRecordsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AwaitRecordsRequest.ProtoReflect.Descriptor instead.
 func (*AwaitRecordsRequest) Descriptor() ([]byte, []int) {
-	return file_mq_v1_broker_proto_rawDescGZIP(), []int{85}
+	return file_mq_v1_broker_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *AwaitRecordsRequest) GetGroup() string {
@@ -5806,7 +5860,7 @@ type AwaitRecordsResponse struct {
 
 func (x *AwaitRecordsResponse) Reset() {
 	*x = AwaitRecordsResponse{}
-	mi := &file_mq_v1_broker_proto_msgTypes[86]
+	mi := &file_mq_v1_broker_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5818,7 +5872,7 @@ func (x *AwaitRecordsResponse) String() string {
 func (*AwaitRecordsResponse) ProtoMessage() {}
 
 func (x *AwaitRecordsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_mq_v1_broker_proto_msgTypes[86]
+	mi := &file_mq_v1_broker_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5831,7 +5885,7 @@ func (x *AwaitRecordsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AwaitRecordsResponse.ProtoReflect.Descriptor instead.
 func (*AwaitRecordsResponse) Descriptor() ([]byte, []int) {
-	return file_mq_v1_broker_proto_rawDescGZIP(), []int{86}
+	return file_mq_v1_broker_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *AwaitRecordsResponse) GetPartitions() []*AvailableRecords {
@@ -5852,7 +5906,7 @@ type AvailableRecords struct {
 
 func (x *AvailableRecords) Reset() {
 	*x = AvailableRecords{}
-	mi := &file_mq_v1_broker_proto_msgTypes[87]
+	mi := &file_mq_v1_broker_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5864,7 +5918,7 @@ func (x *AvailableRecords) String() string {
 func (*AvailableRecords) ProtoMessage() {}
 
 func (x *AvailableRecords) ProtoReflect() protoreflect.Message {
-	mi := &file_mq_v1_broker_proto_msgTypes[87]
+	mi := &file_mq_v1_broker_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5877,7 +5931,7 @@ func (x *AvailableRecords) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AvailableRecords.ProtoReflect.Descriptor instead.
 func (*AvailableRecords) Descriptor() ([]byte, []int) {
-	return file_mq_v1_broker_proto_rawDescGZIP(), []int{87}
+	return file_mq_v1_broker_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *AvailableRecords) GetTopicPartition() *TopicPartition {
@@ -5906,7 +5960,7 @@ type DescribeQueueRequest struct {
 
 func (x *DescribeQueueRequest) Reset() {
 	*x = DescribeQueueRequest{}
-	mi := &file_mq_v1_broker_proto_msgTypes[88]
+	mi := &file_mq_v1_broker_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5918,7 +5972,7 @@ func (x *DescribeQueueRequest) String() string {
 func (*DescribeQueueRequest) ProtoMessage() {}
 
 func (x *DescribeQueueRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_mq_v1_broker_proto_msgTypes[88]
+	mi := &file_mq_v1_broker_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5931,7 +5985,7 @@ func (x *DescribeQueueRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeQueueRequest.ProtoReflect.Descriptor instead.
 func (*DescribeQueueRequest) Descriptor() ([]byte, []int) {
-	return file_mq_v1_broker_proto_rawDescGZIP(), []int{88}
+	return file_mq_v1_broker_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *DescribeQueueRequest) GetQueue() *Queue {
@@ -5974,7 +6028,7 @@ type DescribeQueueResponse struct {
 
 func (x *DescribeQueueResponse) Reset() {
 	*x = DescribeQueueResponse{}
-	mi := &file_mq_v1_broker_proto_msgTypes[89]
+	mi := &file_mq_v1_broker_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5986,7 +6040,7 @@ func (x *DescribeQueueResponse) String() string {
 func (*DescribeQueueResponse) ProtoMessage() {}
 
 func (x *DescribeQueueResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_mq_v1_broker_proto_msgTypes[89]
+	mi := &file_mq_v1_broker_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5999,7 +6053,7 @@ func (x *DescribeQueueResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeQueueResponse.ProtoReflect.Descriptor instead.
 func (*DescribeQueueResponse) Descriptor() ([]byte, []int) {
-	return file_mq_v1_broker_proto_rawDescGZIP(), []int{89}
+	return file_mq_v1_broker_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *DescribeQueueResponse) GetDue() int64 {
@@ -6105,7 +6159,7 @@ type QueuedRecord struct {
 
 func (x *QueuedRecord) Reset() {
 	*x = QueuedRecord{}
-	mi := &file_mq_v1_broker_proto_msgTypes[90]
+	mi := &file_mq_v1_broker_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6117,7 +6171,7 @@ func (x *QueuedRecord) String() string {
 func (*QueuedRecord) ProtoMessage() {}
 
 func (x *QueuedRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_mq_v1_broker_proto_msgTypes[90]
+	mi := &file_mq_v1_broker_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6130,7 +6184,7 @@ func (x *QueuedRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueuedRecord.ProtoReflect.Descriptor instead.
 func (*QueuedRecord) Descriptor() ([]byte, []int) {
-	return file_mq_v1_broker_proto_rawDescGZIP(), []int{90}
+	return file_mq_v1_broker_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *QueuedRecord) GetOffset() int64 {
@@ -6191,7 +6245,7 @@ type AlterQueueRequest struct {
 
 func (x *AlterQueueRequest) Reset() {
 	*x = AlterQueueRequest{}
-	mi := &file_mq_v1_broker_proto_msgTypes[91]
+	mi := &file_mq_v1_broker_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6203,7 +6257,7 @@ func (x *AlterQueueRequest) String() string {
 func (*AlterQueueRequest) ProtoMessage() {}
 
 func (x *AlterQueueRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_mq_v1_broker_proto_msgTypes[91]
+	mi := &file_mq_v1_broker_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6216,7 +6270,7 @@ func (x *AlterQueueRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AlterQueueRequest.ProtoReflect.Descriptor instead.
 func (*AlterQueueRequest) Descriptor() ([]byte, []int) {
-	return file_mq_v1_broker_proto_rawDescGZIP(), []int{91}
+	return file_mq_v1_broker_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *AlterQueueRequest) GetQueue() *Queue {
@@ -6257,7 +6311,7 @@ type AlterQueueResponse struct {
 
 func (x *AlterQueueResponse) Reset() {
 	*x = AlterQueueResponse{}
-	mi := &file_mq_v1_broker_proto_msgTypes[92]
+	mi := &file_mq_v1_broker_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6269,7 +6323,7 @@ func (x *AlterQueueResponse) String() string {
 func (*AlterQueueResponse) ProtoMessage() {}
 
 func (x *AlterQueueResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_mq_v1_broker_proto_msgTypes[92]
+	mi := &file_mq_v1_broker_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6282,7 +6336,7 @@ func (x *AlterQueueResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AlterQueueResponse.ProtoReflect.Descriptor instead.
 func (*AlterQueueResponse) Descriptor() ([]byte, []int) {
-	return file_mq_v1_broker_proto_rawDescGZIP(), []int{92}
+	return file_mq_v1_broker_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *AlterQueueResponse) GetChanged() int64 {
@@ -6714,7 +6768,10 @@ const file_mq_v1_broker_proto_rawDesc = "" +
 	"\x05Error\x12\x16\n" +
 	"\x06reason\x18\x01 \x01(\tR\x06reason\x12\x18\n" +
 	"\amessage\x18\x02 \x01(\tR\amessage\x12'\n" +
-	"\x05facts\x18\x03 \x01(\v2\x11.mq.v1.ErrorFactsR\x05facts\"\xca\x01\n" +
+	"\x05facts\x18\x03 \x01(\v2\x11.mq.v1.ErrorFactsR\x05facts\";\n" +
+	"\tErrorInfo\x12\x16\n" +
+	"\x06reason\x18\x01 \x01(\tR\x06reason\x12\x16\n" +
+	"\x06domain\x18\x02 \x01(\tR\x06domain\"\xca\x01\n" +
 	"\n" +
 	"ErrorFacts\x12\x16\n" +
 	"\x06leader\x18\x01 \x01(\x05R\x06leader\x12\x1f\n" +
@@ -6864,7 +6921,7 @@ func file_mq_v1_broker_proto_rawDescGZIP() []byte {
 	return file_mq_v1_broker_proto_rawDescData
 }
 
-var file_mq_v1_broker_proto_msgTypes = make([]protoimpl.MessageInfo, 98)
+var file_mq_v1_broker_proto_msgTypes = make([]protoimpl.MessageInfo, 99)
 var file_mq_v1_broker_proto_goTypes = []any{
 	(*TopicNames)(nil),              // 0: mq.v1.TopicNames
 	(*MetadataRequest)(nil),         // 1: mq.v1.MetadataRequest
@@ -6945,39 +7002,40 @@ var file_mq_v1_broker_proto_goTypes = []any{
 	(*MoveReplicaResponse)(nil),     // 76: mq.v1.MoveReplicaResponse
 	(*TopicPartition)(nil),          // 77: mq.v1.TopicPartition
 	(*Error)(nil),                   // 78: mq.v1.Error
-	(*ErrorFacts)(nil),              // 79: mq.v1.ErrorFacts
-	(*Queue)(nil),                   // 80: mq.v1.Queue
-	(*QueuePolicy)(nil),             // 81: mq.v1.QueuePolicy
-	(*Acks)(nil),                    // 82: mq.v1.Acks
-	(*AcquireRequest)(nil),          // 83: mq.v1.AcquireRequest
-	(*AcquireResponse)(nil),         // 84: mq.v1.AcquireResponse
-	(*AwaitRecordsRequest)(nil),     // 85: mq.v1.AwaitRecordsRequest
-	(*AwaitRecordsResponse)(nil),    // 86: mq.v1.AwaitRecordsResponse
-	(*AvailableRecords)(nil),        // 87: mq.v1.AvailableRecords
-	(*DescribeQueueRequest)(nil),    // 88: mq.v1.DescribeQueueRequest
-	(*DescribeQueueResponse)(nil),   // 89: mq.v1.DescribeQueueResponse
-	(*QueuedRecord)(nil),            // 90: mq.v1.QueuedRecord
-	(*AlterQueueRequest)(nil),       // 91: mq.v1.AlterQueueRequest
-	(*AlterQueueResponse)(nil),      // 92: mq.v1.AlterQueueResponse
-	nil,                             // 93: mq.v1.TopicInfo.ConfigsEntry
-	nil,                             // 94: mq.v1.CreateTopicRequest.ConfigsEntry
-	nil,                             // 95: mq.v1.AlterTopicRequest.SetEntry
-	nil,                             // 96: mq.v1.ConfigureGroupRequest.SetEntry
-	nil,                             // 97: mq.v1.ConfigureGroupResponse.ConfigsEntry
-	(*durationpb.Duration)(nil),     // 98: google.protobuf.Duration
+	(*ErrorInfo)(nil),               // 79: mq.v1.ErrorInfo
+	(*ErrorFacts)(nil),              // 80: mq.v1.ErrorFacts
+	(*Queue)(nil),                   // 81: mq.v1.Queue
+	(*QueuePolicy)(nil),             // 82: mq.v1.QueuePolicy
+	(*Acks)(nil),                    // 83: mq.v1.Acks
+	(*AcquireRequest)(nil),          // 84: mq.v1.AcquireRequest
+	(*AcquireResponse)(nil),         // 85: mq.v1.AcquireResponse
+	(*AwaitRecordsRequest)(nil),     // 86: mq.v1.AwaitRecordsRequest
+	(*AwaitRecordsResponse)(nil),    // 87: mq.v1.AwaitRecordsResponse
+	(*AvailableRecords)(nil),        // 88: mq.v1.AvailableRecords
+	(*DescribeQueueRequest)(nil),    // 89: mq.v1.DescribeQueueRequest
+	(*DescribeQueueResponse)(nil),   // 90: mq.v1.DescribeQueueResponse
+	(*QueuedRecord)(nil),            // 91: mq.v1.QueuedRecord
+	(*AlterQueueRequest)(nil),       // 92: mq.v1.AlterQueueRequest
+	(*AlterQueueResponse)(nil),      // 93: mq.v1.AlterQueueResponse
+	nil,                             // 94: mq.v1.TopicInfo.ConfigsEntry
+	nil,                             // 95: mq.v1.CreateTopicRequest.ConfigsEntry
+	nil,                             // 96: mq.v1.AlterTopicRequest.SetEntry
+	nil,                             // 97: mq.v1.ConfigureGroupRequest.SetEntry
+	nil,                             // 98: mq.v1.ConfigureGroupResponse.ConfigsEntry
+	(*durationpb.Duration)(nil),     // 99: google.protobuf.Duration
 }
 var file_mq_v1_broker_proto_depIdxs = []int32{
 	0,   // 0: mq.v1.MetadataRequest.topics:type_name -> mq.v1.TopicNames
 	3,   // 1: mq.v1.MetadataResponse.brokers:type_name -> mq.v1.BrokerInfo
 	4,   // 2: mq.v1.MetadataResponse.topics:type_name -> mq.v1.TopicInfo
 	6,   // 3: mq.v1.TopicInfo.partitions:type_name -> mq.v1.PartitionInfo
-	93,  // 4: mq.v1.TopicInfo.configs:type_name -> mq.v1.TopicInfo.ConfigsEntry
+	94,  // 4: mq.v1.TopicInfo.configs:type_name -> mq.v1.TopicInfo.ConfigsEntry
 	78,  // 5: mq.v1.TopicInfo.error:type_name -> mq.v1.Error
 	5,   // 6: mq.v1.TopicInfo.settings:type_name -> mq.v1.TopicSettings
 	78,  // 7: mq.v1.PartitionInfo.error:type_name -> mq.v1.Error
-	94,  // 8: mq.v1.CreateTopicRequest.configs:type_name -> mq.v1.CreateTopicRequest.ConfigsEntry
+	95,  // 8: mq.v1.CreateTopicRequest.configs:type_name -> mq.v1.CreateTopicRequest.ConfigsEntry
 	4,   // 9: mq.v1.CreateTopicResponse.topic:type_name -> mq.v1.TopicInfo
-	95,  // 10: mq.v1.AlterTopicRequest.set:type_name -> mq.v1.AlterTopicRequest.SetEntry
+	96,  // 10: mq.v1.AlterTopicRequest.set:type_name -> mq.v1.AlterTopicRequest.SetEntry
 	4,   // 11: mq.v1.AlterTopicResponse.topic:type_name -> mq.v1.TopicInfo
 	4,   // 12: mq.v1.AddPartitionsResponse.topic:type_name -> mq.v1.TopicInfo
 	16,  // 13: mq.v1.TrimTopicRequest.partitions:type_name -> mq.v1.TrimPartition
@@ -6985,7 +7043,7 @@ var file_mq_v1_broker_proto_depIdxs = []int32{
 	18,  // 15: mq.v1.TrimTopicResponse.partitions:type_name -> mq.v1.TrimResult
 	77,  // 16: mq.v1.TrimResult.topic_partition:type_name -> mq.v1.TopicPartition
 	78,  // 17: mq.v1.TrimResult.error:type_name -> mq.v1.Error
-	98,  // 18: mq.v1.ProduceRequest.timeout:type_name -> google.protobuf.Duration
+	99,  // 18: mq.v1.ProduceRequest.timeout:type_name -> google.protobuf.Duration
 	20,  // 19: mq.v1.ProduceRequest.partitions:type_name -> mq.v1.ProducePartition
 	77,  // 20: mq.v1.ProducePartition.topic_partition:type_name -> mq.v1.TopicPartition
 	78,  // 21: mq.v1.ProduceResponse.error:type_name -> mq.v1.Error
@@ -6993,7 +7051,7 @@ var file_mq_v1_broker_proto_depIdxs = []int32{
 	77,  // 23: mq.v1.ProduceResult.topic_partition:type_name -> mq.v1.TopicPartition
 	78,  // 24: mq.v1.ProduceResult.error:type_name -> mq.v1.Error
 	23,  // 25: mq.v1.ProduceResult.duplicates:type_name -> mq.v1.Duplicate
-	98,  // 26: mq.v1.FetchRequest.max_wait:type_name -> google.protobuf.Duration
+	99,  // 26: mq.v1.FetchRequest.max_wait:type_name -> google.protobuf.Duration
 	27,  // 27: mq.v1.FetchRequest.partitions:type_name -> mq.v1.FetchPartition
 	77,  // 28: mq.v1.FetchPartition.topic_partition:type_name -> mq.v1.TopicPartition
 	28,  // 29: mq.v1.FetchPartition.read:type_name -> mq.v1.BatchEnd
@@ -7028,43 +7086,43 @@ var file_mq_v1_broker_proto_depIdxs = []int32{
 	78,  // 58: mq.v1.CommittedOffset.error:type_name -> mq.v1.Error
 	77,  // 59: mq.v1.DeleteOffsetsRequest.partitions:type_name -> mq.v1.TopicPartition
 	47,  // 60: mq.v1.DeleteOffsetsResponse.results:type_name -> mq.v1.CommitResult
-	98,  // 61: mq.v1.GroupSubscription.session_timeout:type_name -> google.protobuf.Duration
-	98,  // 62: mq.v1.GroupSubscription.rebalance_timeout:type_name -> google.protobuf.Duration
+	99,  // 61: mq.v1.GroupSubscription.session_timeout:type_name -> google.protobuf.Duration
+	99,  // 62: mq.v1.GroupSubscription.rebalance_timeout:type_name -> google.protobuf.Duration
 	55,  // 63: mq.v1.GroupHeartbeatRequest.subscription:type_name -> mq.v1.GroupSubscription
 	54,  // 64: mq.v1.GroupHeartbeatRequest.owned:type_name -> mq.v1.PartitionsOfTopic
-	98,  // 65: mq.v1.GroupHeartbeatRequest.max_wait:type_name -> google.protobuf.Duration
-	98,  // 66: mq.v1.GroupHeartbeatResponse.interval:type_name -> google.protobuf.Duration
+	99,  // 65: mq.v1.GroupHeartbeatRequest.max_wait:type_name -> google.protobuf.Duration
+	99,  // 66: mq.v1.GroupHeartbeatResponse.interval:type_name -> google.protobuf.Duration
 	54,  // 67: mq.v1.GroupHeartbeatResponse.assignment:type_name -> mq.v1.PartitionsOfTopic
 	60,  // 68: mq.v1.DescribeGroupResponse.members:type_name -> mq.v1.GroupMember
 	55,  // 69: mq.v1.GroupMember.subscription:type_name -> mq.v1.GroupSubscription
 	54,  // 70: mq.v1.GroupMember.assigned:type_name -> mq.v1.PartitionsOfTopic
 	54,  // 71: mq.v1.GroupMember.target:type_name -> mq.v1.PartitionsOfTopic
 	54,  // 72: mq.v1.GroupMember.revoking:type_name -> mq.v1.PartitionsOfTopic
-	98,  // 73: mq.v1.GroupMember.heard:type_name -> google.protobuf.Duration
-	98,  // 74: mq.v1.GroupMember.expires:type_name -> google.protobuf.Duration
-	96,  // 75: mq.v1.ConfigureGroupRequest.set:type_name -> mq.v1.ConfigureGroupRequest.SetEntry
-	97,  // 76: mq.v1.ConfigureGroupResponse.configs:type_name -> mq.v1.ConfigureGroupResponse.ConfigsEntry
+	99,  // 73: mq.v1.GroupMember.heard:type_name -> google.protobuf.Duration
+	99,  // 74: mq.v1.GroupMember.expires:type_name -> google.protobuf.Duration
+	97,  // 75: mq.v1.ConfigureGroupRequest.set:type_name -> mq.v1.ConfigureGroupRequest.SetEntry
+	98,  // 76: mq.v1.ConfigureGroupResponse.configs:type_name -> mq.v1.ConfigureGroupResponse.ConfigsEntry
 	67,  // 77: mq.v1.ListGroupsResponse.groups:type_name -> mq.v1.GroupInfo
 	70,  // 78: mq.v1.DescribeClusterResponse.brokers:type_name -> mq.v1.BrokerState
 	3,   // 79: mq.v1.BrokerState.broker:type_name -> mq.v1.BrokerInfo
 	78,  // 80: mq.v1.BrokerState.error:type_name -> mq.v1.Error
 	77,  // 81: mq.v1.TransferLeaderRequest.topic_partition:type_name -> mq.v1.TopicPartition
 	77,  // 82: mq.v1.MoveReplicaRequest.topic_partition:type_name -> mq.v1.TopicPartition
-	79,  // 83: mq.v1.Error.facts:type_name -> mq.v1.ErrorFacts
+	80,  // 83: mq.v1.Error.facts:type_name -> mq.v1.ErrorFacts
 	77,  // 84: mq.v1.Queue.topic_partition:type_name -> mq.v1.TopicPartition
-	98,  // 85: mq.v1.QueuePolicy.lock_timeout:type_name -> google.protobuf.Duration
-	98,  // 86: mq.v1.QueuePolicy.backoff:type_name -> google.protobuf.Duration
-	98,  // 87: mq.v1.QueuePolicy.max_backoff:type_name -> google.protobuf.Duration
-	80,  // 88: mq.v1.AcquireRequest.queue:type_name -> mq.v1.Queue
-	81,  // 89: mq.v1.AcquireRequest.policy:type_name -> mq.v1.QueuePolicy
-	82,  // 90: mq.v1.AcquireRequest.acks:type_name -> mq.v1.Acks
+	99,  // 85: mq.v1.QueuePolicy.lock_timeout:type_name -> google.protobuf.Duration
+	99,  // 86: mq.v1.QueuePolicy.backoff:type_name -> google.protobuf.Duration
+	99,  // 87: mq.v1.QueuePolicy.max_backoff:type_name -> google.protobuf.Duration
+	81,  // 88: mq.v1.AcquireRequest.queue:type_name -> mq.v1.Queue
+	82,  // 89: mq.v1.AcquireRequest.policy:type_name -> mq.v1.QueuePolicy
+	83,  // 90: mq.v1.AcquireRequest.acks:type_name -> mq.v1.Acks
 	54,  // 91: mq.v1.AwaitRecordsRequest.partitions:type_name -> mq.v1.PartitionsOfTopic
-	98,  // 92: mq.v1.AwaitRecordsRequest.max_wait:type_name -> google.protobuf.Duration
-	87,  // 93: mq.v1.AwaitRecordsResponse.partitions:type_name -> mq.v1.AvailableRecords
+	99,  // 92: mq.v1.AwaitRecordsRequest.max_wait:type_name -> google.protobuf.Duration
+	88,  // 93: mq.v1.AwaitRecordsResponse.partitions:type_name -> mq.v1.AvailableRecords
 	77,  // 94: mq.v1.AvailableRecords.topic_partition:type_name -> mq.v1.TopicPartition
-	80,  // 95: mq.v1.DescribeQueueRequest.queue:type_name -> mq.v1.Queue
-	90,  // 96: mq.v1.DescribeQueueResponse.records:type_name -> mq.v1.QueuedRecord
-	80,  // 97: mq.v1.AlterQueueRequest.queue:type_name -> mq.v1.Queue
+	81,  // 95: mq.v1.DescribeQueueRequest.queue:type_name -> mq.v1.Queue
+	91,  // 96: mq.v1.DescribeQueueResponse.records:type_name -> mq.v1.QueuedRecord
+	81,  // 97: mq.v1.AlterQueueRequest.queue:type_name -> mq.v1.Queue
 	1,   // 98: mq.v1.Broker.Metadata:input_type -> mq.v1.MetadataRequest
 	19,  // 99: mq.v1.Broker.Produce:input_type -> mq.v1.ProduceRequest
 	26,  // 100: mq.v1.Broker.Fetch:input_type -> mq.v1.FetchRequest
@@ -7089,10 +7147,10 @@ var file_mq_v1_broker_proto_depIdxs = []int32{
 	11,  // 119: mq.v1.Broker.AlterTopic:input_type -> mq.v1.AlterTopicRequest
 	13,  // 120: mq.v1.Broker.AddPartitions:input_type -> mq.v1.AddPartitionsRequest
 	15,  // 121: mq.v1.Broker.TrimTopic:input_type -> mq.v1.TrimTopicRequest
-	83,  // 122: mq.v1.Broker.Acquire:input_type -> mq.v1.AcquireRequest
-	85,  // 123: mq.v1.Broker.AwaitRecords:input_type -> mq.v1.AwaitRecordsRequest
-	88,  // 124: mq.v1.Broker.DescribeQueue:input_type -> mq.v1.DescribeQueueRequest
-	91,  // 125: mq.v1.Broker.AlterQueue:input_type -> mq.v1.AlterQueueRequest
+	84,  // 122: mq.v1.Broker.Acquire:input_type -> mq.v1.AcquireRequest
+	86,  // 123: mq.v1.Broker.AwaitRecords:input_type -> mq.v1.AwaitRecordsRequest
+	89,  // 124: mq.v1.Broker.DescribeQueue:input_type -> mq.v1.DescribeQueueRequest
+	92,  // 125: mq.v1.Broker.AlterQueue:input_type -> mq.v1.AlterQueueRequest
 	2,   // 126: mq.v1.Broker.Metadata:output_type -> mq.v1.MetadataResponse
 	21,  // 127: mq.v1.Broker.Produce:output_type -> mq.v1.ProduceResponse
 	29,  // 128: mq.v1.Broker.Fetch:output_type -> mq.v1.FetchResponse
@@ -7117,10 +7175,10 @@ var file_mq_v1_broker_proto_depIdxs = []int32{
 	12,  // 147: mq.v1.Broker.AlterTopic:output_type -> mq.v1.AlterTopicResponse
 	14,  // 148: mq.v1.Broker.AddPartitions:output_type -> mq.v1.AddPartitionsResponse
 	17,  // 149: mq.v1.Broker.TrimTopic:output_type -> mq.v1.TrimTopicResponse
-	84,  // 150: mq.v1.Broker.Acquire:output_type -> mq.v1.AcquireResponse
-	86,  // 151: mq.v1.Broker.AwaitRecords:output_type -> mq.v1.AwaitRecordsResponse
-	89,  // 152: mq.v1.Broker.DescribeQueue:output_type -> mq.v1.DescribeQueueResponse
-	92,  // 153: mq.v1.Broker.AlterQueue:output_type -> mq.v1.AlterQueueResponse
+	85,  // 150: mq.v1.Broker.Acquire:output_type -> mq.v1.AcquireResponse
+	87,  // 151: mq.v1.Broker.AwaitRecords:output_type -> mq.v1.AwaitRecordsResponse
+	90,  // 152: mq.v1.Broker.DescribeQueue:output_type -> mq.v1.DescribeQueueResponse
+	93,  // 153: mq.v1.Broker.AlterQueue:output_type -> mq.v1.AlterQueueResponse
 	126, // [126:154] is the sub-list for method output_type
 	98,  // [98:126] is the sub-list for method input_type
 	98,  // [98:98] is the sub-list for extension type_name
@@ -7143,7 +7201,7 @@ func file_mq_v1_broker_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_mq_v1_broker_proto_rawDesc), len(file_mq_v1_broker_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   98,
+			NumMessages:   99,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -6,10 +6,10 @@ import (
 	"fmt"
 	"strings"
 
-	"google.golang.org/genproto/googleapis/rpc/errdetails"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
-	"google.golang.org/protobuf/protoadapt"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/anypb"
 
 	"github.com/raftmq/mq/internal/mqerr"
 	"github.com/raftmq/mq/transport/internal/mqpb"
@@ -17,6 +17,9 @@ import (
 
 // errorDomain is the domain of our errors in google.rpc.ErrorInfo.
 const errorDomain = "mq"
+
+// errorInfoURL is the type of the status detail that mqpb.ErrorInfo encodes.
+const errorInfoURL = "type.googleapis.com/google.rpc.ErrorInfo"
 
 // maxText is the maximum length of an error text, because a status is sent in HTTP headers.
 const maxText = 1024
@@ -57,15 +60,15 @@ func EncodeStatus(ctx context.Context, err error) error {
 		return status.FromContextError(err).Err()
 	}
 	s := mqerr.ForWire(err)
-	details := []protoadapt.MessageV1{&errdetails.ErrorInfo{Reason: s.Reason(), Domain: errorDomain}}
+	st := status.New(codes.Code(s.Code()), text(err)).Proto()
+	info, _ := proto.Marshal(&mqpb.ErrorInfo{Reason: s.Reason(), Domain: errorDomain}) // ASCII strings are valid
+	st.Details = []*anypb.Any{{TypeUrl: errorInfoURL, Value: info}}
 	if facts := encodeFacts(err); facts != nil {
-		details = append(details, protoadapt.MessageV1Of(facts))
+		if detail, err := anypb.New(facts); err == nil {
+			st.Details = append(st.Details, detail)
+		}
 	}
-	st := status.New(codes.Code(s.Code()), text(err))
-	if full, err := st.WithDetails(details...); err == nil {
-		st = full
-	}
-	return st.Err()
+	return status.ErrorProto(st)
 }
 
 // DecodeStatus decodes the result of EncodeStatus. It returns nil if err is an error of gRPC, not
@@ -75,14 +78,14 @@ func DecodeStatus(err error) error {
 	if !ok {
 		return nil
 	}
-	var info *errdetails.ErrorInfo
+	var info mqpb.ErrorInfo
 	var facts *mqpb.ErrorFacts
-	for _, d := range st.Details() {
-		switch d := d.(type) {
-		case *errdetails.ErrorInfo:
-			info = d
-		case *mqpb.ErrorFacts:
-			facts = d
+	for _, d := range st.Proto().GetDetails() {
+		if d.GetTypeUrl() == errorInfoURL && proto.Unmarshal(d.GetValue(), &info) != nil {
+			info.Reset()
+		}
+		if found := new(mqpb.ErrorFacts); d.UnmarshalTo(found) == nil {
+			facts = found
 		}
 	}
 	if info.GetDomain() != errorDomain {

@@ -127,3 +127,16 @@ func TestError_NilStaysNil(t *testing.T) {
 		t.Error("nil became an error")
 	}
 }
+
+func TestStatus_DetailIsGooglesErrorInfo(t *testing.T) {
+	t.Parallel()
+	details := status.Convert(wire.EncodeStatus(t.Context(), mqerr.ErrBusy)).Details()
+	info, _ := details[0].(*errdetails.ErrorInfo)
+	if info.GetReason() != mqerr.ErrBusy.Reason() {
+		t.Fatalf("details: %v", details)
+	}
+	st, err := status.New(codes.Aborted, "x").WithDetails(info)
+	if got := wire.DecodeStatus(st.Err()); err != nil || !errors.Is(got, mqerr.ErrBusy) {
+		t.Errorf("got %v, %v", got, err)
+	}
+}
