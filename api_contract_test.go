@@ -83,6 +83,9 @@ var (
 	_ func(error) bool                                                        = mq.Retriable
 	_ func(error) bool                                                        = mq.OutcomeUnknown
 	_ func(error) error                                                       = mq.Permanent
+	_ func(error, time.Duration) error                                        = mq.RetryAfter
+	_ func(*mq.Consumer, context.Context, time.Duration, ...*mq.Record) error = (*mq.Consumer).Release
+	_ func(*mq.Consumer, context.Context, string, ...*mq.Record) error        = (*mq.Consumer).Reject
 	_ func(error) (int32, string, bool)                                       = mq.LeaderHint
 	_ func(error) (int64, int64, bool)                                        = mq.OffsetRange
 
@@ -278,7 +281,7 @@ func TestErrors_RetriableAndOutcomeUnknownClasses(t *testing.T) {
 		mq.ErrInvalidPartitions: neither, mq.ErrInvalidReplicationFactor: neither, mq.ErrInvalidRecord: neither,
 		mq.ErrInvalidGroupID: neither, mq.ErrOffsetMetadataTooLarge: neither, mq.ErrUnknownGroup: neither, mq.ErrInvalidRequest: neither,
 		mq.ErrUnsupportedVersion: neither, mq.ErrUnsupportedCompression: neither, mq.ErrTopicExists: neither,
-		mq.ErrOutOfOrderSequence: neither, mq.ErrProducerFenced: neither, mq.ErrCorruptLog: neither, mq.ErrInternal: neither,
+		mq.ErrOutOfOrderSequence: neither, mq.ErrProducerFenced: neither, mq.ErrLockLost: neither, mq.ErrCorruptLog: neither, mq.ErrInternal: neither,
 		mq.ErrClosed: neither, mq.ErrBufferFull: neither, mq.ErrDirInUse: neither, mq.ErrDirLost: neither, mq.ErrNewerFormat: neither,
 		mq.ErrForeignDir: neither, mq.ErrAddrInUse: neither, mq.ErrHandlerPanicked: neither, mq.ErrLogTruncated: neither, mq.ErrTLSHandshake: neither,
 	} {

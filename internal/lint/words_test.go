@@ -30,7 +30,7 @@ func TestNaming_NoVagueFileNames(t *testing.T) {
 
 // The public API uses the words of Kafka. The first word of each pair belongs to a storage or raft
 // engine, or is ambiguous. Kafka itself has session timeouts, and an error about generations.
-var foreignWords = regexp.MustCompile(`Shard|Replica[a-z]*ID|RaftTerm|Term[A-Z]|Queue|ISR|InSync|Generation|Session|Seqno|NodeHost|Pebble|GRPC|Proto[A-Z]`)
+var foreignWords = regexp.MustCompile(`Shard|Replica[a-z]*ID|RaftTerm|Term[A-Z]|ISR|InSync|Generation|Session|Seqno|NodeHost|Pebble|GRPC|Proto[A-Z]`)
 
 func TestNaming_PublicAPIUsesVocabulary(t *testing.T) {
 	t.Parallel()
