@@ -3,8 +3,12 @@ package cluster
 import (
 	"fmt"
 	"path/filepath"
+	"slices"
 	"strings"
+	"syscall"
 	"testing"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/raftmq/mq/cluster/internal/shard"
 	"github.com/raftmq/mq/internal/api"
@@ -92,6 +96,54 @@ func TestTrim_FreesSegmentsOfRaftLog(t *testing.T) {
 			}
 			for id, n := range c.nodes {
 				waitFor(t, fmt.Sprintf("broker %d to free its segments", id), func() bool { return n.host.Log().Stats().HeldBytes == 0 })
+			}
+		})
+	}
+}
+
+// Nothing is written after the deletion, and an idle topic has entries in most segments.
+func TestTopic_DeleteFreesSegmentsOfRaftLog(t *testing.T) {
+	t.Parallel()
+	needsOurLog(t, "all records are in the store")
+	for _, full := range []bool{false, true} {
+		t.Run(fmt.Sprintf("full=%v", full), func(t *testing.T) {
+			t.Parallel()
+			const segment = 1 << 20
+			var disk fakeDisk
+			var segments sickDisk
+			disk.free.Store(10 << 30)
+			cfg := Config{Dir: "/data", SnapshotBytes: 8 * segment, Test: TestSeams{
+				StoreFS: vfs.NewMem(), RaftFS: segments.raft(), DiskFree: disk.usage, SegmentBytes: segment,
+			}}
+			n := openNode(t, cfg)
+			waitFor(t, "large batches to stay in the raft log", n.batchesInLog.Load)
+			newTopic(t, n, "gone", 1, nil)
+			newTopic(t, n, "stays", 1, nil)
+			var want []string
+			for i := range 200 {
+				mustProduce(t, n, "gone", 0, strings.Repeat("x", 100<<10))
+				if i%15 == 0 {
+					want = append(want, fmt.Sprint(i))
+					if full { // only then does so little waste make the store copy large batches
+						want[len(want)-1] += strings.Repeat("y", 33<<10)
+					}
+					mustProduce(t, n, "stays", 0, want[len(want)-1])
+				}
+			}
+			if full {
+				disk.free.Store(0)
+				n.waitFenced(t, true)
+				segments.fail(syscall.ENOSPC) // the store can still write: it has its reserve
+			}
+			deleteTopicNamed(t, n, "gone")
+			waitFor(t, "only the previous, the current and the next segment to be left", func() bool {
+				return n.host.Log().Stats().DiskBytes <= 3*segment
+			})
+			if err := n.Close(); err != nil {
+				t.Fatal(err)
+			}
+			if got := readAll(t, openNode(t, cfg), "stays", 0, 0); !slices.Equal(got, want) {
+				t.Errorf("the other topic has changed: %d records, want %d", len(got), len(want))
 			}
 		})
 	}

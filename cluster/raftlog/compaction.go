@@ -68,17 +68,25 @@ func (l *Log) waitForCompaction() {
 	}
 }
 
-// runCompaction compacts the log whenever compactNow says so, until ctx ends.
-func (l *Log) runCompaction() {
+// compactor copies entries out of mostly dead segments. One goroutine runs it.
+type compactor struct{ *Log }
+
+// run compacts the log whenever compactNow or shrinkNow says so, until ctx ends.
+func (c compactor) run() {
 	for {
 		select {
-		case <-l.compactNow:
-			if err := l.compact(); err != nil {
-				l.fail(err)
+		case <-c.compactNow:
+			if err := c.compact(); err != nil {
+				c.fail(err)
 				return
 			}
-			close(*l.copying.Swap(nil))
-		case <-l.ctx.Done():
+			close(*c.copying.Swap(nil))
+		case <-c.shrinkNow:
+			if err := c.shrink(); err != nil {
+				c.fail(err)
+				return
+			}
+		case <-c.ctx.Done():
 			return
 		}
 	}
@@ -88,32 +96,39 @@ func (l *Log) runCompaction() {
 // it has no excess without the files that then can go. They go with the next
 // checkpoint. It does not touch what it makes itself: where the checkpoints take
 // half of each segment, that would never end.
-func (l *Log) compact() error {
-	newest := l.index.newest()
+func (c compactor) compact() error {
+	newest := c.index.newest()
 	for {
-		s := l.index.victim(l.excess(), newest)
+		s := c.index.victim(c.excess(), newest)
 		if s == nil {
 			return nil
 		}
-		for {
-			var b *batch
-			err := RetryEMFILE(l.ctx, l.opts.Clock, func() (err error) {
-				b, err = l.copyOf(s)
-				return err
-			})
-			if err != nil {
-				return err
-			}
-			if b == nil {
-				break
-			}
-			if b.size == 0 {
-				continue // now it is known where the entries are
-			}
-			l.counters.copied.Add(int64(len(b.ops)))
-			if err := l.submit(b); err != nil {
-				return nil //nolint:nilerr // the log has failed already
-			}
+		if err := c.copyAll(s); err != nil || c.ctx.Err() != nil {
+			return err
+		}
+	}
+}
+
+// copyAll copies the live entries of s to the end of the log. It stops without an error when ctx ends.
+func (c compactor) copyAll(s *segment) error {
+	for {
+		var b *batch
+		err := RetryEMFILE(c.ctx, c.opts.Clock, func() (err error) {
+			b, err = c.copyOf(s)
+			return err
+		})
+		if err != nil {
+			return err
+		}
+		if b == nil {
+			return nil
+		}
+		if b.size == 0 {
+			continue // now it is known where the entries are
+		}
+		c.counters.copied.Add(int64(len(b.ops)))
+		if err := c.submit(b); err != nil {
+			return nil //nolint:nilerr // the log has failed already
 		}
 	}
 }
@@ -150,14 +165,14 @@ func (x *index) victim(excess int64, newest uint64) *segment {
 
 // copyOf copies some of the live entries of s. It returns nil if there are none, and an
 // empty batch if it had to locate them first.
-func (l *Log) copyOf(s *segment) (*batch, error) {
-	live := l.index.liveEntries(s, min(readBytes, l.opts.SegmentBytes/8))
+func (c compactor) copyOf(s *segment) (*batch, error) {
+	live := c.index.liveEntries(s, min(readBytes, c.opts.SegmentBytes/8))
 	if live == nil {
 		return nil, nil
 	}
 	defer s.use.RUnlock()
 	if live[0].at.size == 0 {
-		if err := l.locateAll(s); err != nil {
+		if err := c.locateAll(s); err != nil {
 			return nil, err
 		}
 		return newBatch(), nil

@@ -36,10 +36,14 @@ type Log struct {
 	wake       chan struct{} // holds one token when the writer has something to do
 	flushSoon  chan struct{} // holds one token when there are deferred updates
 	compactNow chan struct{} // holds one token when compaction is to start
+	shrinkNow  chan struct{} // holds one token after a call of Shrink
 	closing    chan struct{} // closed by Close: the writer finishes and ends
 
 	copying atomic.Pointer[chan struct{}] // set during compaction; closed at its end
 	overdue atomic.Pointer[chan struct{}] // a compaction that callers wait for
+
+	filled     atomic.Bool // a segment became full since the last call of Shrink
+	rotateSoon atomic.Bool // see rotateEarly
 
 	failOnce sync.Once
 	failed   chan struct{} // closed when err is set

@@ -25,7 +25,7 @@ func Open(dir string, o Options) (*Log, error) {
 	l := &Log{
 		opts: o, fs: o.FS, dir: dir, index: newIndex(o.MemoryBudget),
 		wake: make(chan struct{}, 1), closing: make(chan struct{}), flushSoon: make(chan struct{}, 1), compactNow: make(chan struct{}, 1),
-		failed: make(chan struct{}), released: make(chan struct{}),
+		shrinkNow: make(chan struct{}, 1), failed: make(chan struct{}), released: make(chan struct{}),
 	}
 	if o.HoldRetired {
 		l.index.held = make(map[uint64]*segment)
@@ -60,7 +60,7 @@ func (l *Log) start() {
 	l.wg.Go(func() { l.prep.run(l.ctx, next, size) }) // ends with ctx
 	l.wg.Go(l.write)                                  // ends with closing or failed
 	l.wg.Go(l.flush)                                  // ends with ctx
-	l.wg.Go(l.runCompaction)                          // ends with ctx
+	l.wg.Go(compactor{l}.run)                         // ends with ctx
 }
 
 // list makes the directory, removes what was not finished, and names the

@@ -290,9 +290,21 @@ func TestPowerLoss_AtAnyPointKeepsAckedEntries(t *testing.T) {
 	}{{-1, false}, {-1, true}, {time.Microsecond, false}, {time.Microsecond, true}} {
 		t.Run(fmt.Sprintf("flush=%v/zeros=%v", c.flush, c.zeros), func(t *testing.T) {
 			t.Parallel()
-			cutEverywhere(t, c.flush, c.zeros, steps)
+			cutEverywhere(t, c.flush, c.zeros, workload(1, steps))
 		})
 	}
+}
+
+func TestPowerLoss_DuringShrinkKeepsAckedEntries(t *testing.T) {
+	t.Parallel()
+	var steps []step
+	for _, s := range workload(1, 150) {
+		steps = append(steps, s, step{"shrink", func(l raftio.ILogDB) error {
+			l.(*raftlog.Log).Shrink()
+			return nil
+		}, func(model) {}})
+	}
+	cutEverywhere(t, -1, false, steps)
 }
 
 // The power goes again while the log is being opened after a power cut.
@@ -348,8 +360,7 @@ func TestPowerLoss_DuringRecoveryKeepsAckedEntries(t *testing.T) {
 	t.Logf("%d power cuts while opening %d disks", points, len(images))
 }
 
-func cutEverywhere(t *testing.T, flush time.Duration, zeros bool, n int) {
-	steps := workload(1, n)
+func cutEverywhere(t *testing.T, flush time.Duration, zeros bool, steps []step) {
 	states := models(steps)
 	rnd := rand.New(rand.NewPCG(7, 7))
 	var acked, points, bad atomic.Int64

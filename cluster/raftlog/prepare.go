@@ -63,6 +63,9 @@ type preparer struct {
 	bytes atomic.Int64 // size of all files of the log
 	files atomic.Int64 // number of files of the log
 	full  atomic.Bool  // the disk is too full for the next segment
+	ready atomic.Int64 // size of the prepared segment, 0 while there is none
+
+	noReuse atomic.Bool // retired files are removed: from Shrink until a segment is full
 }
 
 // run prepares segment number next and those after it until ctx ends.
@@ -71,12 +74,14 @@ func (p *preparer) run(ctx context.Context, next uint64, size int64) {
 		if !p.prepareWithRetries(ctx, next, size) {
 			return
 		}
+		p.ready.Store(p.spare.size)
 		p.removeRetired(size)
 		select {
 		case <-ctx.Done():
 			return
 		case <-p.retired:
 		case n := <-p.want:
+			p.ready.Store(0)
 			if !p.prepareWithRetries(ctx, next, n) {
 				return
 			}
@@ -317,7 +322,7 @@ func (p *preparer) removeRetired(keep int64) {
 	bytes := p.bytes.Load()
 	kept := p.mu.dead[:0]
 	for _, s := range p.mu.dead {
-		if s.size != keep || s.damaged || len(kept) > 0 && bytes > p.room {
+		if s.size != keep || s.damaged || p.noReuse.Load() || len(kept) > 0 && bytes > p.room {
 			gone = append(gone, s)
 			bytes -= s.size
 		} else {

@@ -33,7 +33,11 @@ func (l *Log) write() {
 	for l.Err() == nil {
 		select {
 		case <-l.wake:
-			if err := l.commit(l.gather()); err != nil {
+			err := l.commit(l.gather())
+			if err == nil {
+				err = l.rotateEarly()
+			}
+			if err != nil {
 				if !errors.Is(err, errEnded) {
 					l.fail(err)
 				}
@@ -284,7 +288,14 @@ func (l *Log) sync() error {
 // rotate switches to the next segment, which begins with a checkpoint and has
 // room for a group with so many bytes of frames.
 func (l *Log) rotate(size int64) error {
+	l.filled.Store(true)
+	l.prep.noReuse.Store(false)
 	cp, dead, live := l.nextCheckpoint()
+	return l.rotateWith(cp, dead, live, size)
+}
+
+// rotateWith is rotate for the results of nextCheckpoint.
+func (l *Log) rotateWith(cp *batch, dead, live []*segment, size int64) error {
 	next := l.prep.next(l.ctx, l.closing, roomFor(cp, size))
 	if next == nil {
 		return errEnded

@@ -133,7 +133,9 @@ type Host struct {
 	log         func() Log
 	freer       atomic.Pointer[segmentFreer] // nil before Start
 	mayFree     atomic.Bool                  // set by FreeSegments
-	logReleased chan struct{}                // closed when Close has released the raft log of a failed broker
+
+	shrinksLeft atomic.Int64  // see shrinkLog
+	logReleased chan struct{} // closed when Close has released the raft log of a failed broker
 	removed     removed
 
 	replicas struct {

@@ -102,6 +102,7 @@ func (h *Host) RemoveData(id storage.ReplicaID) error {
 		return fmt.Errorf("replica %v: remove raft log: %w", id, err)
 	}
 	h.removed.add(id)
+	h.shrinksLeft.Store(shrinkIntervals)
 	if err := h.store.Drop(id); err != nil {
 		return fmt.Errorf("replica %v: %w", id, err)
 	}

@@ -38,6 +38,8 @@ const (
 	segmentInterval = time.Second
 	// segmentPause is the minimum time after a search, as a multiple of its duration.
 	segmentPause = 4
+	// shrinkIntervals is for how many intervals the raft log shrinks after the removal of a replica.
+	shrinkIntervals = 30
 )
 
 // FreeSegments allows Run to free segments of the raft log. Call it when the store is final: if a rebuilt
@@ -53,6 +55,7 @@ func (h *Host) segmentLoop() {
 		case <-h.cfg.Life.Closing().Done():
 			return
 		case <-every.C:
+			h.shrinkLog()
 		case <-h.held:
 		}
 		f := h.freer.Load()
@@ -70,6 +73,13 @@ func (h *Host) segmentLoop() {
 		if backoff.Sleep(h.cfg.Life.Closing(), segmentPause*clock.System{}.Now().Sub(start)) != nil {
 			return
 		}
+	}
+}
+
+// shrinkLog shrinks the raft log while the disk is full, and after the removal of a replica.
+func (h *Host) shrinkLog() {
+	if f := h.freer.Load(); f != nil && (h.shrinksLeft.Add(-1) >= 0 || f.diskFull()) {
+		f.log.Shrink()
 	}
 }
 
