@@ -36,7 +36,8 @@ func (l raftEntries) ReadEnd(id storage.ReplicaID, at storage.Place, b []byte) e
 const (
 	// segmentInterval is the time between two searches for unneeded segments, if raft gives up none.
 	segmentInterval = time.Second
-	// segmentPause is the minimum time after a search, as a multiple of its duration.
+	// segmentPause is the minimum time after a search, as a multiple of its duration. Flushes and
+	// copies do not count: a slow disk would fill up during the pause.
 	segmentPause = 4
 	// shrinkIntervals is for how many intervals the raft log shrinks after the removal of a replica.
 	shrinkIntervals = 30
@@ -62,7 +63,6 @@ func (h *Host) segmentLoop() {
 		if f == nil || !h.mayFree.Load() {
 			continue
 		}
-		start := clock.System{}.Now()
 		again, err := f.run()
 		if err != nil && !errors.Is(err, mqerr.ErrClosed) && !errors.Is(err, storage.ErrStopped) {
 			h.cfg.Log.Warn("segments of the raft log were not freed", "error", err)
@@ -70,7 +70,7 @@ func (h *Host) segmentLoop() {
 		if again {
 			h.held.Notify()
 		}
-		if backoff.Sleep(h.cfg.Life.Closing(), segmentPause*clock.System{}.Now().Sub(start)) != nil {
+		if backoff.Sleep(h.cfg.Life.Closing(), segmentPause*f.searchTime) != nil {
 			return
 		}
 	}
@@ -91,16 +91,21 @@ type segmentFreer struct {
 	diskFull func() bool
 	maxWaste int64           // see Storage
 	tried    map[uint64]bool // segments from which all batches were copied that could be
+
+	searchTime time.Duration // of the last run
 }
 
 // run frees the segments that the store does not need. If there is too much waste in the others, it
 // copies the batches of one of them into the store. again asks for another call.
 func (f *segmentFreer) run() (again bool, err error) {
+	f.searchTime = 0
 	held := f.log.Held()
 	if len(held) == 0 {
 		return false, nil
 	}
+	start := clock.System{}.Now()
 	use, err := f.store.SegmentUse()
+	f.searchTime = clock.System{}.Now().Sub(start)
 	if err != nil {
 		return false, err
 	}
