@@ -134,6 +134,26 @@ func (l *entryLog) use(s *storage.Store) {
 	}
 }
 
+func TestRaftLog_TrimOfSmallLogFreesSegment(t *testing.T) {
+	t.Parallel()
+	s := mustOpen(t, storage.NewMemFS(), storage.Options{})
+	defer func() { must(t, s.Close()) }()
+	entries := newEntryLog()
+	entries.use(s)
+	l := mustOpenLog(t, s, crashLogs[0])
+	for i := range int64(8) {
+		lb := l.NewBatch()
+		must(t, entries.append(lb, l.ID(), l.Applied()+1, make([]byte, entrySegmentBytes), i, i, 1, 1))
+		must(t, lb.Commit(l.Applied()+1))
+	}
+	lb := l.NewBatch()
+	lb.Trim(1)
+	must(t, lb.Commit(l.Applied()+1))
+	if use, err := s.SegmentUse(); err != nil || len(use) != 7 {
+		t.Errorf("needed segments: %v, %v; want 7", use, err)
+	}
+}
+
 func TestRaftLog_SegmentIsNeededUntilItsBatchesAreDeletedOrAbsorbed(t *testing.T) {
 	t.Parallel()
 	s := mustOpen(t, storage.NewMemFS(), storage.Options{})

@@ -10,6 +10,10 @@ import (
 // tombstone, so small trims are combined.
 const freeStep = 4 << 20
 
+// freePart limits the trimmed bytes of a small log to this fraction of its size. Otherwise many small
+// logs together would keep up to twice their size.
+const freePart = 16
+
 // Trim makes newStart the log start offset, or the log end offset if that is smaller. It does
 // nothing if the log start offset is larger already. Batches that have no readable record are
 // deleted later, many at a time.
@@ -47,7 +51,7 @@ func (lb *LogBatch) trim(newStart int64) (err error) {
 		}
 	}
 	n.Start, n.Bytes = newStart, n.written-cut.bytes
-	if pending := cut.bytes - n.freedBytes; pending < min(freeStep, n.Bytes) {
+	if pending := cut.bytes - n.freedBytes; pending < min(freeStep, n.Bytes/freePart) {
 		return nil
 	}
 	return lb.free(it, cut.bytes)
