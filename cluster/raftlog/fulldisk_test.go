@@ -94,6 +94,9 @@ func TestDiskFull_OpensExistingLog(t *testing.T) {
 	l.Release()
 	<-done
 	l.Close()
+	if last, _ := l.ReplicaStats(1, 1); last == saved+1 {
+		saved++ // the writer finished the call that Release interrupted
+	}
 	for range 20 {
 		l = open(t, o)
 		has(t, l, 1, 1, saved, 300)
