@@ -2,6 +2,7 @@ package wire
 
 import (
 	"context"
+	"reflect"
 	"slices"
 
 	"github.com/raftmq/mq/internal/api"
@@ -27,12 +28,13 @@ type Calls struct {
 	Invoke func(ctx context.Context, name string, does Effect, request, answer any) error
 }
 
+// call makes a call. All type parameters are pointers, so that the compiler emits its code only once.
 func call[Q, A, MQ, MA any](
-	ctx context.Context, c *Calls, name string, does Effect, q *Q, encode func(*Q) *MQ, decode func(*checker, *MA) *A,
-) (*A, error) {
-	answer := new(MA)
+	ctx context.Context, c *Calls, name string, does Effect, q Q, encode func(Q) MQ, decode func(*checker, MA) A,
+) (none A, _ error) {
+	answer := reflect.New(reflect.TypeFor[MA]().Elem()).Interface().(MA)
 	if err := c.Invoke(ctx, name, does, encode(q), answer); err != nil {
-		return nil, err
+		return none, err
 	}
 	return decodeAnswer(decode, answer)
 }

@@ -28,11 +28,11 @@ func decodeRequest[M, Q any](decode func(*checker, *M) *Q, m *M) (*Q, error) {
 }
 
 // decodeAnswer decodes an answer. If it is invalid, the error is ErrInternal.
-func decodeAnswer[M, A any](decode func(*checker, *M) *A, m *M) (*A, error) {
+func decodeAnswer[M, A any](decode func(*checker, M) A, m M) (none A, _ error) {
 	var k checker
 	a := decode(&k, m)
 	if k.err != nil {
-		return nil, fmt.Errorf("%w: answer of the broker: %w", mqerr.ErrInternal, k.err)
+		return none, fmt.Errorf("%w: answer of the broker: %w", mqerr.ErrInternal, k.err)
 	}
 	return a, nil
 }
