@@ -30,6 +30,8 @@ type ConsumerConfig struct {
 	// TopicPattern is a regular expression (RE2). The group also reads all topics whose whole name
 	// matches it, including topics that are created later. Only for members of a group. Default "",
 	// none. Kafka: subscribe(SubscriptionPattern).
+	//
+	// In a queue group, it matches neither the group's dead-letter topics nor names like *.dead.*.dead.
 	TopicPattern string `yaml:"topic_pattern"`
 
 	// Partitions are the numbers of the partitions to read of each topic. The consumer is then not

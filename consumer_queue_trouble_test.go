@@ -90,3 +90,19 @@ func TestQueue_CommitWithoutRecordsReportsALostLock(t *testing.T) {
 	wantError(t, c.Commit(soon(t)), mq.ErrLockLost)
 	must(t, c.Commit(soon(t)))
 }
+
+// Otherwise two groups with such a pattern would pass a record back and forth, each time in a new topic.
+func TestQueue_PatternSkipsDeadLettersOfDeadLetters(t *testing.T) {
+	b := openQueueBroker(t)
+	for _, name := range []string{"jobs.g.dead", "jobs.h.dead", "jobs.g.dead.h.dead"} {
+		_, err := mq.NewAdmin(b).CreateTopic(soon(t), mq.TopicSpec{Name: name, Partitions: 1})
+		must(t, err)
+	}
+	cfg := queueOf("jobs")
+	cfg.TopicPattern = "jobs.*"
+	c := newConsumer(t, b, cfg)
+	waitQueueEmpty(t, c)
+	if got := c.Assignment(); len(got) != 2 || got[1].Topic != "jobs.h.dead" {
+		t.Errorf("the group reads %v", got)
+	}
+}

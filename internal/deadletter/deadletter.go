@@ -133,6 +133,11 @@ func IsDefaultTopic(name, group string) bool {
 	return strings.HasSuffix(name, "."+group+".dead") || strings.HasSuffix(name, checksumSuffix(group))
 }
 
+// IsNestedTopic reports whether a topic may be the DefaultTopic of another DefaultTopic.
+func IsNestedTopic(name string) bool {
+	return strings.HasSuffix(name, ".dead") && strings.Contains(name, ".dead.")
+}
+
 func checksumSuffix(group string) string {
 	return fmt.Sprintf(".%08x.dead", crc32.ChecksumIEEE([]byte(group)))
 }

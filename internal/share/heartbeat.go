@@ -125,7 +125,8 @@ func (m *Member) assignLocked(resp *api.GroupHeartbeatResponse) {
 }
 
 // isDeadLetterTopic reports whether the pattern of the member has matched a dead-letter topic of its group.
-// Records of that topic would fail again without end.
+// Records of that topic would fail again without end. So would dead letters of dead letters, between two groups.
 func (m *Member) isDeadLetterTopic(name string) bool {
-	return (name == m.cfg.Policy.DeadLetterTopic || deadletter.IsDefaultTopic(name, m.cfg.GroupID)) && !slices.Contains(m.cfg.Subscription.Topics, name)
+	own := name == m.cfg.Policy.DeadLetterTopic || deadletter.IsDefaultTopic(name, m.cfg.GroupID)
+	return (own || deadletter.IsNestedTopic(name)) && !slices.Contains(m.cfg.Subscription.Topics, name)
 }
