@@ -111,6 +111,14 @@ func TestQueue_AcceptAfterTheLockHasExpiredIsRefused(t *testing.T) {
 	wantDeliveries(t, paused, "a#2")
 }
 
+func TestQueue_LocksOutlastASuspendedBroker(t *testing.T) {
+	b := openQueueBroker(t, "a")
+	c := newConsumer(t, b, queueOf("jobs"))
+	rs := take(t, c, 1)
+	b.elapsed.Add(int64(2 * time.Hour))
+	must(t, c.Commit(soon(t), rs...))
+}
+
 func TestQueue_LockIsRenewedUntilTheWorkerIsUnreachable(t *testing.T) {
 	b := openQueueBroker(t, "a")
 	var renewals atomic.Int32

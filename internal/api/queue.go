@@ -58,8 +58,8 @@ type Queue struct {
 	QueueID uint64 // from the coordinator: see DescribeGroupResponse.QueueID
 }
 
-// QueuePolicy has the settings of a member. A partition applies those of the latest request. There
-// are no defaults, except for DeadLetterTopic.
+// QueuePolicy has the settings of a member. They apply to its own deliveries, but a partition has the
+// DeadLetterTopic and Unordered of the latest request. Only DeadLetterTopic has a default.
 type QueuePolicy struct {
 	LockTimeout         time.Duration // Kafka: share.record.lock.duration.ms
 	MaxAttempts         int32         // negative: no limit. Kafka: share.delivery.count.limit

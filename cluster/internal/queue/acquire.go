@@ -29,13 +29,15 @@ func (q *Queue) Acquire(req *api.AcquireRequest) (*api.AcquireResponse, error) {
 		}
 		q.sequences[req.MemberID] = req.Sequence
 	}
-	q.policy = req.Policy
+	q.configured, q.unordered, q.deadLetterTopic = true, req.Policy.Unordered, req.Policy.DeadLetterTopic
 	q.requests++
 	resp := &api.AcquireResponse{}
-	for i := range req.Acks {
-		ack := &req.Acks[i]
+	for _, ack := range req.Acks {
 		if l := q.locks.byOffset[ack.Offset]; l != nil && l.grant.member == req.MemberID && (ack.Deliveries == 0 || ack.Deliveries == l.deliveries) {
-			q.acknowledge(l, ack)
+			if ack.Type == api.AckRelease && ack.Delay < 0 {
+				ack.Delay = backoffOf(&req.Policy, l.deliveries)
+			}
+			q.acknowledge(l, &ack)
 		} else {
 			resp.Lost = append(resp.Lost, ack.Offset)
 			q.mustCommit = true
@@ -49,34 +51,28 @@ func (q *Queue) Acquire(req *api.AcquireRequest) (*api.AcquireResponse, error) {
 }
 
 func (q *Queue) acknowledge(l *lock, ack *api.Ack) {
-	if ack.Type == api.AckRenew {
+	switch ack.Type {
+	case api.AckRenew:
 		l.deadline, l.extended, l.named = q.now.Monotonic+l.grant.timeout, 0, q.requests
-		return
-	}
-	switch e := q.locks.remove(l); ack.Type { //nolint:exhaustive // see above
 	case api.AckAccept:
 		q.accepted++
-		q.freeKey(e.key)
+		q.freeKey(q.locks.remove(l).key)
 	case api.AckReject:
-		q.reject(e, deadletter.Rejected, ack.Reason)
+		q.reject(q.locks.remove(l), deadletter.Rejected, ack.Reason)
 	case api.AckReturn:
-		e.deliveries--
-		q.schedule(e, q.clock)
+		l.deliveries--
+		q.schedule(q.locks.remove(l), q.clock)
 	case api.AckRelease:
-		delay := ack.Delay
-		if delay < 0 {
-			delay = q.backoff(e.deliveries)
-		}
-		e.suspect = false
-		q.retry(e, delay, ack.Reason)
+		l.suspect = false
+		q.retry(l, ack.Delay, ack.Reason)
 	}
 }
 
-func (q *Queue) backoff(failures int32) time.Duration {
-	if q.policy.Backoff == 0 {
+func backoffOf(p *api.QueuePolicy, failures int32) time.Duration {
+	if p.Backoff == 0 {
 		return 0
 	}
-	return backoff.Policy{Base: q.policy.Backoff, Max: min(q.policy.MaxBackoff, api.MaxRetryDelay)}.Delay(int(failures))
+	return backoff.Policy{Base: p.Backoff, Max: min(p.MaxBackoff, api.MaxRetryDelay)}.Delay(int(failures))
 }
 
 // returnUnnamed returns the records of a member that the current request has not renewed.
@@ -90,8 +86,10 @@ func (q *Queue) returnUnnamed(member string) {
 	}
 }
 
-// retry schedules the next attempt of a record that has taken its key, if it can have one.
-func (q *Queue) retry(e entry, delay time.Duration, failure string) {
+// retry ends a lock after a failed attempt, and schedules the next attempt if the record can have one.
+func (q *Queue) retry(l *lock, delay time.Duration, failure string) {
+	left := l.attemptsLeft()
+	e := q.locks.remove(l)
 	ms := min(delay, api.MaxRetryDelay).Milliseconds()
 	if delay > 0 {
 		ms += 2 // the delay and the clock are rounded down, and a retry must not be early
@@ -100,7 +98,7 @@ func (q *Queue) retry(e entry, delay time.Duration, failure string) {
 	case e.offset < q.start:
 		q.deleted++
 		q.freeKey(e.key)
-	case !q.hasAttempts(&e):
+	case left <= 0:
 		q.reject(e, deadletter.Attempts, failure)
 	case q.deletedWithin(&e, ms):
 		q.reject(e, deadletter.Expired, failure)
@@ -157,7 +155,10 @@ func (q *Queue) deliver(req *api.AcquireRequest, resp *api.AcquireResponse) {
 		return
 	}
 	for part := range slices.Chunk(locked, grantSize) {
-		g := &grant{member: req.MemberID, sequence: req.Sequence, timeout: req.Policy.LockTimeout.Milliseconds(), locks: slices.Clone(part)}
+		g := &grant{
+			member: req.MemberID, sequence: req.Sequence, locks: slices.Clone(part),
+			timeout: req.Policy.LockTimeout.Milliseconds(), attempts: int64(req.Policy.MaxAttempts),
+		}
 		q.locks.add(g, q.now.Monotonic)
 	}
 	var err error

@@ -139,7 +139,11 @@ func (q *Queue) readThrough(offsets []int64) bool {
 func (q *Queue) alterLocked(a *Alteration, l *lock) {
 	delete(a.offsets, l.offset)
 	a.Changed++
-	q.acknowledge(l, &api.Ack{Type: a.req.Type, Reason: a.req.Reason})
+	ack := api.Ack{Type: a.req.Type, Reason: a.req.Reason}
+	if ack.Type == api.AckRelease && l.attemptsLeft() <= 0 {
+		ack.Type = api.AckReturn // the operator wants a retry, not a dead letter
+	}
+	q.acknowledge(l, &ack)
 }
 
 func (q *Queue) alterStored(a *Alteration, key string, e entry) {

@@ -66,7 +66,7 @@ func Describe(log *storage.Log, group string, id uint64, wall int64, limit int) 
 	waiting := slices.Concat(d.lists[api.RecordWaiting], delayed[1])
 	slices.SortStableFunc(waiting, func(a, b api.QueuedRecord) int { return cmp.Compare(a.Due, b.Due) })
 	return &api.DescribeQueueResponse{
-		QueueCounts: d.QueueCounts, DeadLetterTopic: h.policy.DeadLetterTopic,
+		QueueCounts: d.QueueCounts, DeadLetterTopic: h.deadLetterTopic,
 		Records: slices.Concat(due[:min(len(due), limit)], waiting[:min(len(waiting), limit)],
 			d.lists[api.RecordLocked], d.lists[api.RecordBlocked], d.lists[api.RecordRejected]),
 	}, s.err

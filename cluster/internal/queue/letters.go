@@ -43,7 +43,7 @@ func (q *Queue) addLetter(e entry, reason deadletter.Reason, failure string) {
 func (q *Queue) Letters() Letters {
 	q.letters.resize()
 	slices.SortFunc(q.letters.cache, compareEntries)
-	ls := Letters{Topic: q.policy.DeadLetterTopic, Intent: q.intent}
+	ls := Letters{Topic: q.deadLetterTopic, Intent: q.intent}
 	for _, e := range q.letters.cache[:min(len(q.letters.cache), maxLetters)] {
 		ls.List = append(ls.List, Letter{e.offset, e.deliveries, e.reason, e.failure})
 	}

@@ -17,6 +17,7 @@ type grant struct {
 	member   string
 	sequence uint64
 	timeout  int64 // ms
+	attempts int64 // MaxAttempts of the member
 	locks    []lock
 	held     int // locks that have not ended
 }
@@ -32,9 +33,19 @@ type lock struct {
 	named    int64 // number of the last request that has renewed it
 }
 
+// attemptsLeft is the number of attempts after this attempt. The limit is that of the member with the lock,
+// so a member with other settings does not affect the records of others.
+func (l *lock) attemptsLeft() int64 {
+	limit := l.grant.attempts
+	if limit < 0 {
+		limit = math.MaxInt32
+	}
+	return limit - int64(l.deliveries)
+}
+
 func (g *grant) encode() []byte {
 	b := append(make([]byte, 0, 32+len(g.member)+32*g.held), version)
-	b = appendNumbers(unpack.AppendString(b, g.member), g.id, g.timeout)
+	b = appendNumbers(unpack.AppendString(b, g.member), g.id, g.timeout, g.attempts)
 	b = binary.AppendUvarint(binary.AppendUvarint(b, g.sequence), uint64(g.held))
 	for i := range g.locks {
 		if l := &g.locks[i]; l.grant != nil {
@@ -45,7 +56,7 @@ func (g *grant) encode() []byte {
 }
 
 func (g *grant) read(r *unpack.Reader) {
-	g.member, g.id, g.timeout, g.sequence = r.Text(), r.Varint(), r.Varint(), r.Uvarint()
+	g.member, g.id, g.timeout, g.attempts, g.sequence = r.Text(), r.Varint(), r.Varint(), r.Varint(), r.Uvarint()
 	g.locks = make([]lock, r.Count(minEntryBytes))
 	for i := range g.locks {
 		g.locks[i].read(r)
@@ -160,9 +171,8 @@ func (q *Queue) expireLocks() {
 			continue
 		}
 		failure := "the lock has expired: consumer " + l.grant.member + " has crashed or was unreachable"
-		e := q.locks.remove(l)
-		e.suspect = e.deliveries+1 == q.policy.MaxAttempts
-		q.retry(e, 0, failure)
+		l.suspect = l.attemptsLeft() == 1
+		q.retry(l, 0, failure)
 	}
 	q.locks.earliest = max(earliest, now+expiryInterval)
 }

@@ -2,7 +2,6 @@ package queue
 
 import (
 	"errors"
-	"math"
 	"time"
 
 	"github.com/cespare/xxhash/v2"
@@ -183,7 +182,7 @@ func (q *Queue) Idle() bool {
 // Available estimates how many records members could acquire. The numbers are positive only if there
 // is such a record.
 func (q *Queue) Available() (records, suspects int) {
-	if q.policy.LockTimeout == 0 || len(q.locks.byOffset) >= api.MaxLocks { // the first request brings the policy
+	if !q.configured || len(q.locks.byOffset) >= api.MaxLocks {
 		return 0, 0
 	}
 	if _, _, ok := q.peek(false); ok {
@@ -206,11 +205,12 @@ func (q *Queue) peek(suspects bool) (e entry, from *timeline, ok bool) {
 			return q.peekNew()
 		}
 		e = *from.due(q.clock)
-		if e.offset >= q.start && q.hasAttempts(&e) {
+		if e.offset >= q.start {
 			return e, from, true
 		}
 		q.advance(&e, from)
-		q.retry(e, 0, e.failure) // it was deleted, or the policy has changed
+		q.deleted++
+		q.freeKey(e.key)
 	}
 	q.unfinished = true
 	return entry{}, nil, false
@@ -259,7 +259,7 @@ func (q *Queue) advance(e *entry, from *timeline) {
 
 func (q *Queue) entryOf(r *Record) entry {
 	e := entry{offset: r.Offset, appended: r.Appended}
-	if r.Key != nil && !q.policy.Unordered {
+	if r.Key != nil && !q.unordered {
 		e.key = int64(xxhash.Sum64(r.Key) | 1)
 	}
 	return e
@@ -298,8 +298,4 @@ func (q *Queue) record(offset int64) *Record {
 		q.store.fail(err)
 	}
 	return r
-}
-
-func (q *Queue) hasAttempts(e *entry) bool {
-	return e.deliveries < math.MaxInt32 && (q.policy.MaxAttempts <= 0 || e.deliveries < q.policy.MaxAttempts)
 }

@@ -229,6 +229,21 @@ func TestRetry_BackoffDoublesUntilTheLastAttempt(t *testing.T) {
 	l.wantLetters(deadletter.Attempts)
 }
 
+func TestRetry_LimitIsThatOfTheMemberWithTheLock(t *testing.T) {
+	l := newLeader(t)
+	l.produce(job{}, job{})
+	l.want("a", "0#1 1#1")
+	l.want("a", "", release(0, time.Second))
+	l.policy.MaxAttempts = 1
+	l.want("visitor", "")
+	l.failover()
+	l.pass(time.Minute)
+	l.want("visitor", "0#2 1#2")
+	l.alter(api.AckRelease, 1) // an operator can retry also the last attempt
+	l.want("visitor", "1#2", release(0, 0))
+	l.wantLetters(deadletter.Attempts)
+}
+
 func TestRetry_IgnoresStepsOfTheWallClock(t *testing.T) {
 	for _, step := range []time.Duration{-24 * time.Hour, 24 * time.Hour} {
 		l := newLeader(t)

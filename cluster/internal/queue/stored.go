@@ -5,11 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"time"
 
 	"github.com/google/uuid"
 
-	"github.com/raftmq/mq/internal/api"
 	"github.com/raftmq/mq/internal/deadletter"
 	"github.com/raftmq/mq/internal/mqerr"
 	"github.com/raftmq/mq/internal/unpack"
@@ -135,10 +133,13 @@ func readNumbers(r *unpack.Reader, numbers ...*int64) {
 // header is the part of the state that does not grow.
 type header struct {
 	id     uint64 // the QueueID
-	policy api.QueuePolicy
-	cursor int64 // the first offset that was not read
-	keys   int64 // number of pairs with tagKey
+	cursor int64  // the first offset that was not read
+	keys   int64  // number of pairs with tagKey
 	intent Intent
+
+	// From the policy of the latest request:
+	configured, unordered bool
+	deadLetterTopic       string
 
 	// clock measures the delays of retries, in ms. It follows the monotonic clock of the leader. Only the
 	// time between two leaders comes from their wall clocks. wall is the time of the same moment.
@@ -151,11 +152,9 @@ type header struct {
 func (h *header) clockAt(wall int64) int64 { return h.clock + max(wall-h.wall, 0) }
 
 func (h *header) encode() []byte {
-	p := &h.policy
 	b := binary.AppendUvarint(append(make([]byte, 0, 128), version), h.id)
 	b = appendNumbers(b, h.cursor, h.keys, h.clock, h.wall, h.accepted, h.rejected, h.deadLetters, h.deleted)
-	b = appendNumbers(b, int64(p.LockTimeout), int64(p.Backoff), int64(p.MaxBackoff), int64(p.MaxAttempts))
-	b = appendBool(unpack.AppendString(b, p.DeadLetterTopic), p.Unordered)
+	b = unpack.AppendString(appendBool(appendBool(b, h.configured), h.unordered), h.deadLetterTopic)
 	b = append(unpack.AppendString(b, h.intent.Topic), h.intent.TopicID[:]...)
 	return appendNumbers(b, int64(h.intent.Partition), h.intent.From)
 }
@@ -163,10 +162,7 @@ func (h *header) encode() []byte {
 func (h *header) read(r *unpack.Reader) {
 	h.id = r.Uvarint()
 	readNumbers(r, &h.cursor, &h.keys, &h.clock, &h.wall, &h.accepted, &h.rejected, &h.deadLetters, &h.deleted)
-	h.policy = api.QueuePolicy{
-		LockTimeout: time.Duration(r.Varint()), Backoff: time.Duration(r.Varint()), MaxBackoff: time.Duration(r.Varint()),
-		MaxAttempts: int32(r.Varint()), DeadLetterTopic: r.Text(), Unordered: r.Byte() != 0,
-	}
+	h.configured, h.unordered, h.deadLetterTopic = r.Byte() != 0, r.Byte() != 0, r.Text()
 	h.intent.Topic = r.Text()
 	copy(h.intent.TopicID[:], r.Bytes(uint64(len(uuid.Nil))))
 	h.intent.Partition, h.intent.From = int32(r.Varint()), r.Varint()

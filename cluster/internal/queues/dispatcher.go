@@ -53,7 +53,9 @@ type dispatcher struct {
 	// Used only by run:
 	queue    *queue.Queue
 	revision uint64
-	task     *call // that needs further steps
+	task     *call         // that needs further steps
+	began    int64         // the last step, by queue.Time.Monotonic
+	planned  time.Duration // from then until the next step, at most
 }
 
 // call is a request of a member, or a task. A step begins with at most one task.
@@ -180,12 +182,11 @@ func (d *dispatcher) loop(ctx context.Context) (err error) {
 			return nil
 		}
 		took := clock.Monotonic().Sub(began)
-		if took > stall {
-			d.queue.Stalled(took)
-		}
-		if d.hasCalls() || wait <= took {
+		if d.hasCalls() || wait <= took || took > stall {
+			d.planned = 0
 			continue
 		}
+		d.planned = wait
 		timer.Reset(wait - took)
 		select {
 		case <-d.wake:
@@ -217,7 +218,12 @@ func (d *dispatcher) begin(ctx context.Context) error {
 		return fmt.Errorf("%s: %w: epoch %d has begun", p.Replica.Name(), mqerr.ErrLeaderNotAvailable, p.Epoch)
 	}
 	retention, _ := p.Topic.Config.Cleanup()
-	d.queue.Begin(d.now(), retention)
+	now := d.now()
+	if pause := time.Duration(now.Monotonic-d.began) * time.Millisecond; d.began != 0 && pause > d.planned+stall {
+		d.queue.Stalled(pause) // a commit was slow, or the process was suspended
+	}
+	d.began = now.Monotonic
+	d.queue.Begin(now, retention)
 	return nil
 }
 
