@@ -171,11 +171,12 @@ func (m *Member) Next(ctx context.Context) (ds []*Delivery, failure error) {
 	return ds, failure
 }
 
-// takeLocked empties the inbox. Records that the reader can't begin now are returned.
+// takeLocked empties the inbox. Records that the reader can't begin now are returned. So are records whose
+// lock may have expired during a pause of the process: another member may have their key by now.
 func (m *Member) takeLocked() []*Delivery {
-	ds := m.mu.inbox[:0]
+	ds, expired := m.mu.inbox[:0], time.Now().Add(-m.cfg.Policy.LockTimeout)
 	for _, d := range m.mu.inbox {
-		if d.done || d.partition.paused || len(ds) >= m.mu.slots-m.mu.running {
+		if d.done || !d.renewed.After(expired) || d.partition.paused || len(ds) >= m.mu.slots-m.mu.running {
 			m.ackLocked(d, api.Ack{Type: api.AckReturn})
 			m.work.Notify()
 		} else {
@@ -197,7 +198,7 @@ func (m *Member) Handle(ctx context.Context, d *Delivery, handler func(context.C
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	m.mu.Lock()
-	lost := d.done
+	lost, renewed := d.done, d.renewed
 	d.cancel = cancel
 	m.mu.Unlock()
 	ack := api.Ack{Type: api.AckRelease, Delay: -1, Reason: "the handler called runtime.Goexit"}
@@ -205,9 +206,11 @@ func (m *Member) Handle(ctx context.Context, d *Delivery, handler func(context.C
 		m.ackLocked(d, ack)
 		m.mu.running--
 	})
-	if !lost {
-		ack = handler(ctx)
+	if lost || time.Since(renewed) >= m.cfg.Policy.LockTimeout {
+		ack = api.Ack{Type: api.AckReturn}
+		return
 	}
+	ack = handler(ctx)
 }
 
 // Settle has the outcome of a record sent, unless it has one. It does not wait.

@@ -1,0 +1,41 @@
+package share
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/raftmq/mq/internal/api"
+	"github.com/raftmq/mq/internal/notify"
+)
+
+// A process that resumes after a pause finds records that other members have handled meanwhile.
+func TestMember_ReturnsRecordsWhoseLockMayHaveExpired(t *testing.T) {
+	const lock = time.Minute
+	for name, c := range map[string]struct {
+		beforeNext, beforeHandle time.Duration
+		taken                    int
+		want                     api.AckType
+	}{
+		"short pause":         {lock / 3, lock / 3, 1, api.AckAccept},
+		"pause before Next":   {lock, 0, 0, api.AckReturn},
+		"pause before Handle": {0, lock, 1, api.AckReturn},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			m := &Member{cfg: Config{Policy: api.QueuePolicy{LockTimeout: lock}}, work: notify.NewSignal()}
+			p := &partition{held: make(map[int64]*Delivery)}
+			m.SetSlots(1)
+			m.receiveLocked(p, []Delivery{{partition: p, renewed: time.Now()}})
+			<-time.After(c.beforeNext)
+			ds := m.takeLocked()
+			<-time.After(c.beforeHandle)
+			for _, d := range ds {
+				m.Handle(t.Context(), d, func(context.Context) api.Ack { return api.Ack{Type: api.AckAccept} })
+			}
+			if got := p.acks[0].ack.Type; len(ds) != c.taken || got != c.want || m.mu.running != 0 {
+				t.Errorf("%s: %d records taken, outcome %d, %d running; want %d, %d, 0", name, len(ds), got, m.mu.running, c.taken, c.want)
+			}
+		})
+	}
+}
