@@ -39,6 +39,10 @@ func TestMain(m *testing.M) {
 			limitTime()
 			memberMain()
 		},
+		"worker": func() {
+			limitTime()
+			workerMain()
+		},
 	})
 }
 
