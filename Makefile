@@ -68,6 +68,10 @@ upgrade: ## data of the build FROM (default HEAD~1) opens, and its brokers are r
 kill-groups: ## minutes of kills of members of a group, also of ones that handle many records at a time, and of brokers
 	MQ_TEST_LONG=1 go test -count=1 -v -timeout 30m -run 'TestGroup_(HandlesEachRecordOnce|NoLossWhen|KeepsKeyOrder)' ./cmd/mq
 
+.PHONY: kill-queue
+kill-queue: ## kills of brokers and of the workers of a queue group, for the time FOR (default 5m, a million jobs)
+	MQ_TEST_LONG=1 MQ_TEST_KILL_FOR=$(or $(FOR),5m) go test -count=1 -v -timeout 30m -run TestQueue_HandlesEachJob ./cmd/mq
+
 .PHONY: kill-outbox
 kill-outbox: ## two minutes of kills of a service, its outbox relay and a broker, on SQLite and PostgreSQL
 	MQ_TEST_LONG=1 go -C outbox test -count=1 -v -timeout 15m -run TestOutbox_TopicEqualsDatabaseAfterKills .
@@ -105,6 +109,10 @@ bench-compare: ## benchmarks of REF (default main) against the work tree, with b
 	(cd $$dir/ref && go test -run '^$$' -bench . -benchmem -count=$(COUNT) ./... > $$dir/old.txt); \
 	go test -run '^$$' -bench . -benchmem -count=$(COUNT) ./... > $$dir/new.txt; \
 	$(TOOL) benchstat $$dir/old.txt $$dir/new.txt
+
+.PHONY: bench-queues
+bench-queues: ## a queue group beside NATS JetStream and River; needs the programs of PostgreSQL
+	go -C internal/compare run .
 
 .PHONY: absence
 absence: ## a broker that is away for 30 seconds is survived
