@@ -28,6 +28,8 @@ type Options struct {
 	limit   int            // of printed records; 0: no limit
 	Filter  Filter
 	time    time.Duration // 0: no limit
+
+	convert bool // --queue=false: the group may have been a queue group
 }
 
 // Printer appends the text of a record to a buffer.
@@ -136,7 +138,7 @@ func (f *flags) options(cmd *cobra.Command, cfg mq.ConsumerConfig, topics []stri
 		opt.Config.GroupID = f.group
 	}
 	if changed("queue") {
-		opt.Config.Queue = f.queue
+		opt.Config.Queue, opt.convert = f.queue, !f.queue
 	}
 	if changed("read-from") {
 		opt.Config.ReadFrom = f.from

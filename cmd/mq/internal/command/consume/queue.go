@@ -37,6 +37,21 @@ func (o Options) checkQueue() error {
 	return nil
 }
 
+// checkGroupType returns an error if --queue is missing for a queue group. The command would print
+// finished records again, and change the type of the group. Reading reports other errors.
+func (c *Reader) checkGroupType(ctx context.Context) error {
+	group := c.Options.Config.GroupID
+	if group == "" || c.Options.Config.Queue || c.Options.convert {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, probeAfter)
+	defer cancel()
+	if d, err := c.Admin.DescribeGroup(ctx, group); err == nil && d.Type == mq.GroupQueue {
+		return fmt.Errorf("group %s is a queue group: add --queue; --queue=false reads as an ordinary group, which gets finished records again", group)
+	}
+	return nil
+}
+
 // runQueue is Run for a member of a queue group.
 func (c *Reader) runQueue(ctx context.Context, e mq.Endpoint) (err error) {
 	cfg := c.Options.Config

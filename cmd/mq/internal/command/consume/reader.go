@@ -57,6 +57,9 @@ func Run(ctx context.Context, app *cli.App, client mq.ClientConfig, opt Options)
 		App: app, Admin: mq.NewAdmin(c), Brokers: client.Brokers, Options: opt,
 		Out: &RecordWriter{W: term.InterruptibleWriter{W: app.Out, Stop: ctx.Done()}, Format: opt.Format}, Verb: "printed",
 	}
+	if err := run.checkGroupType(ctx); err != nil {
+		return err
+	}
 	return run.Run(ctx, c)
 }
 

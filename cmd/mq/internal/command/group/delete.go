@@ -22,7 +22,8 @@ func newDelete(app *cli.App) *cobra.Command {
 		Use:   "delete GROUP...",
 		Short: "Delete groups with their offsets",
 		Long: `Delete groups with their committed offsets. Records are not deleted. If one of the
-groups has members, none is deleted.
+groups has members, none is deleted. A queue group forgets its retries, and which
+records it has finished.
 
 GROUP can be a pattern with * and ?, as in 'load-*'.`,
 		Args:              someGroups,
@@ -109,8 +110,11 @@ func deleteGroups(ctx context.Context, app *cli.App, a *mq.Admin, groupIDs []str
 		if err != nil {
 			return err
 		}
-		ids = append(ids, id)
-		plan = append(plan, fmt.Sprintf("group %s: offsets of %s", id, humanize.Plural(len(stored), "partition")))
+		lost := "offsets of " + humanize.Plural(len(stored), "partition")
+		if d.Type == mq.GroupQueue {
+			lost = "the state of its queue; by default, its next consumer gets finished records again"
+		}
+		ids, plan = append(ids, id), append(plan, fmt.Sprintf("group %s: %s", id, lost))
 	}
 	if len(ids) == 0 {
 		return nil

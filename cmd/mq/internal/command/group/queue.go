@@ -198,7 +198,8 @@ func (c *alteration) run(ctx context.Context, a *mq.Admin, groupID string, named
 		changed, err = changed+n, errors.Join(err, failed)
 	}
 	if err == nil && !c.all && changed < records {
-		err = errors.New(humanize.Ternary(c.action == mq.QueueRetry, "the others are neither waiting nor locked", "the others are finished or do not exist"))
+		err = errors.New(humanize.Ternary(c.action == mq.QueueRetry,
+			"only waiting and locked records can be retried; for dead letters, use mq topic redrive", "the others are finished or do not exist"))
 	}
 	done := map[mq.QueueAction]string{mq.QueueRetry: "retried", mq.QueueSkip: "skipped", mq.QueueReject: "rejected"}[c.action]
 	if err == nil {

@@ -79,7 +79,7 @@ func seek(ctx context.Context, app *cli.App, a *mq.Admin, groupID string, to off
 	if err != nil {
 		return err
 	}
-	if d.Type == mq.GroupQueue && !force {
+	if d.Type == mq.GroupQueue {
 		return fmt.Errorf("group %s is a queue group, which uses committed offsets only when it is new: "+
 			"stop its consumers, run mq group delete, seek with --topic, and start the consumers", groupID)
 	}

@@ -27,7 +27,7 @@ func NewCommand(app *cli.App) *cobra.Command {
 		Use:   "redrive TOPIC",
 		Short: "Send dead letters back to their topics",
 		Long: `Append the dead letters in TOPIC to their original topics and partitions, without the
-headers mq-dlt-*. Other mq groups than the one that gave a record up skip it. Kafka's
+headers mq-dlt-*. Among mq's groups, only the group of the letter receives it. Kafka's
 consumers and consumers without a group receive it again.
 
 The letters stay in TOPIC. The topic TOPIC.redriven lists those that were sent, so you
@@ -35,7 +35,7 @@ can repeat the command, also after a crash or with other filters.
 
 --offset and the filters are those of mq consume.`,
 		Example: `  mq topic redrive jobs.workers.dead --filter-header mq-dlt-error=timeout --dry-run
-  mq topic redrive jobs.workers.dead -p 0 -o 7:8 --discard`,
+  mq topic redrive jobs.workers.dead -p 0 -o 7:8 --discard --yes`,
 		Args:              cli.ExactArgs("TOPIC"),
 		ValidArgsFunction: app.CompleteTopics(1),
 		RunE: func(cmd *cobra.Command, args []string) (err error) {

@@ -15,6 +15,7 @@ import (
 	"github.com/raftmq/mq/cmd/mq/internal/command/produce"
 	"github.com/raftmq/mq/cmd/mq/internal/humanize"
 	"github.com/raftmq/mq/cmd/mq/internal/offsets"
+	"github.com/raftmq/mq/internal/deadletter"
 	"github.com/raftmq/mq/internal/topic"
 )
 
@@ -117,6 +118,9 @@ func (j *job) recordOf(ctx context.Context, letter *mq.Record, id string) (*mq.R
 	}
 	contents := letter
 	if letter.Header(mq.HeaderDeadLetterOmitted) != nil {
+		if string(letter.Header(deadletter.HeaderReason)) == string(deadletter.Unreadable) { // reading would end the run
+			return nil, letterError(fmt.Sprintf("its original %s can't be decoded", nameOf(r)))
+		}
 		if contents, err = j.original(ctx, r); err != nil {
 			return nil, err
 		}
