@@ -28,7 +28,9 @@ func TestConsumer_SkipsRecordsRedrivenForOtherGroups(t *testing.T) {
 		done := make(chan error, 1)
 		go func() {
 			done <- c.Run(ctx, mq.HandlerFunc(func(_ context.Context, r *mq.Record) error {
-				got = append(got, r.Offset)
+				if got = append(got, r.Offset); r.Headers != nil {
+					t.Errorf("a handler could forward %v", r.Headers)
+				}
 				return nil
 			}))
 		}()

@@ -295,6 +295,8 @@ func TestQueue_DeadLetterWaitsWhileItsTopicRefuses(t *testing.T) {
 		must(t, p.SendBatch(soon(t), &mq.Record{Key: []byte("k"), Value: []byte("a")}, &mq.Record{Key: []byte("k"), Value: []byte("b")}))
 		_, err := s.admin().CreateTopic(soon(t), mq.TopicSpec{Name: "dead", Configs: map[string]string{"max.message.bytes": "10"}})
 		must(t, err)
+		_, err = s.admin().CreateTopic(soon(t), mq.TopicSpec{Name: "dead.redriven"}) // the pattern skips both
+		must(t, err)
 		cfg := queueOf("jobs")
 		cfg.DeadLetterTopic, cfg.TopicPattern = "dead", ".*"
 		c := s.consumer(t, cfg)
@@ -349,6 +351,9 @@ func TestRetryAfter_ReplacesTheBackoff(t *testing.T) {
 		for _, queue := range []bool{false, true} {
 			var attempts atomic.Int32
 			retry := mq.RetryPolicy{MaxAttempts: 2, Backoff: time.Hour, MaxBackoff: time.Hour}
+			if queue {
+				retry.MaxBackoff = 0 // follows Backoff
+			}
 			runWorker(t, s.consumer(t, mq.ConsumerConfig{Topics: []string{"jobs"}, GroupID: fmt.Sprint(queue), Queue: queue, Retry: retry}),
 				func(context.Context, *mq.Record) (err error) {
 					if attempts.Add(1) == 1 {

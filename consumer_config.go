@@ -238,6 +238,7 @@ func (c ConsumerConfig) withDefaults() ConsumerConfig {
 	if c.Queue {
 		c.LockTimeout = durationOr(c.LockTimeout, defaultLockTimeout)
 		c.Retry.MaxAttempts = cmp.Or(c.Retry.MaxAttempts, defaultQueueAttempts)
+		c.Retry.MaxBackoff = durationOr(c.Retry.MaxBackoff, max(c.Retry.Backoff, defaultRetryMaxBackoff))
 	}
 	c.Retry.MaxAttempts = cmp.Or(c.Retry.MaxAttempts, 1)
 	c.Retry.Backoff = durationOr(c.Retry.Backoff, defaultRetryBackoff)
@@ -409,7 +410,7 @@ type RetryPolicy struct {
 	// up to a fifth. Default 100ms.
 	Backoff time.Duration `yaml:"backoff"`
 
-	// MaxBackoff is the longest pause. Default 10s.
+	// MaxBackoff is the longest pause. Default 10s; in a queue group, at least Backoff.
 	MaxBackoff time.Duration `yaml:"max_backoff"`
 }
 

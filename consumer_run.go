@@ -445,12 +445,16 @@ func (r *reader) fill(to *Record, from *record.Record) {
 		return
 	}
 	to.Headers = r.convert(from.Headers)
-	if at := from.DeliverAt(); at > 0 {
+	at := from.DeliverAt()
+	if at > 0 {
 		to.DeliverAt = time.UnixMilli(at)
-		to.Headers = slices.DeleteFunc(to.Headers, func(h Header) bool { return h.Key == record.HeaderDeliverAt })
-		if len(to.Headers) == 0 {
-			to.Headers = nil
-		}
+	}
+	// If a handler copied the group of a redrive to another topic, the groups there would skip the record.
+	to.Headers = slices.DeleteFunc(to.Headers, func(h Header) bool {
+		return at > 0 && h.Key == record.HeaderDeliverAt || r.group != "" && h.Key == record.HeaderRedriveGroup
+	})
+	if len(to.Headers) == 0 {
+		to.Headers = nil
 	}
 }
 

@@ -70,7 +70,7 @@ const (
 	HeaderDeliverAt = "mq-deliver-at"
 	// HeaderRedriveGroup names the only group that receives a record; "mq topic redrive" sets it.
 	// Consumers with another GroupID skip the record. Consumers without a group and Kafka's consumers
-	// receive it. Remove the header if you copy the headers of a record to another topic.
+	// receive it. Only they see the header, and must not copy it to another topic.
 	HeaderRedriveGroup = "mq-redrive-group"
 )
 

@@ -26,6 +26,9 @@ const (
 	HeaderOmitted   = "mq-dlt-omitted"
 )
 
+// JournalSuffix follows the name of a dead-letter topic in that of the topic that lists its redriven letters.
+const JournalSuffix = ".redriven"
+
 // replaced are the headers that a dead letter does not take from its record. The last two would hide it
 // from readers of the dead-letter topic.
 var replaced = []string{

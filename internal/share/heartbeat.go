@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/raftmq/mq/internal/api"
@@ -126,7 +127,8 @@ func (m *Member) assignLocked(resp *api.GroupHeartbeatResponse) {
 
 // isDeadLetterTopic reports whether the pattern of the member has matched a dead-letter topic of its group.
 // Records of that topic would fail again without end. So would dead letters of dead letters, between two groups.
+// The journals of redrives have no jobs either.
 func (m *Member) isDeadLetterTopic(name string) bool {
 	own := name == m.cfg.Policy.DeadLetterTopic || deadletter.IsDefaultTopic(name, m.cfg.GroupID)
-	return (own || deadletter.IsNestedTopic(name)) && !slices.Contains(m.cfg.Subscription.Topics, name)
+	return (own || deadletter.IsNestedTopic(name) || strings.HasSuffix(name, deadletter.JournalSuffix)) && !slices.Contains(m.cfg.Subscription.Topics, name)
 }

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/raftmq/mq"
+	"github.com/raftmq/mq/internal/deadletter"
 )
 
 // headerID identifies the letter from which a record was made. Its value is also the Record.ID.
@@ -16,7 +17,7 @@ const headerID = "mq-redrive-id"
 
 const (
 	journalVersion = 1
-	journalSuffix  = ".redriven"
+	journalSuffix  = deadletter.JournalSuffix
 	maxTopicName   = 249
 )
 
