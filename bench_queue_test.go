@@ -70,7 +70,7 @@ func fillQueue(b *testing.B, s *server, keys int) string {
 func (l queueLoad) measure(b *testing.B, s *server, topic string) {
 	ctx, stop := context.WithCancel(soon(b))
 	defer stop()
-	var handled atomic.Int64
+	var handled, slept atomic.Int64
 	count := func(n int) {
 		if handled.Add(int64(n)) >= int64(b.N) {
 			stop()
@@ -90,7 +90,7 @@ func (l queueLoad) measure(b *testing.B, s *server, topic string) {
 		c := newConsumer(b, e, mq.ConsumerConfig{Topics: []string{topic}, GroupID: "g", Queue: true, Concurrency: l.concurrency})
 		last = c
 		members.Go(func() { // ends with ctx
-			if err := l.consume(ctx, c, count); err != nil {
+			if err := l.consume(ctx, c, count, &slept); err != nil {
 				b.Error(err)
 			}
 		})
@@ -98,16 +98,23 @@ func (l queueLoad) measure(b *testing.B, s *server, topic string) {
 	members.Wait()
 	b.StopTimer()
 	perSecond(b)
+	if l.work > 0 {
+		b.ReportMetric(float64(slept.Load())/1e6/float64(b.N), "ms/handler") // Sleep takes longer than asked
+	}
 	lag, err := last.Lag(soon(b))
 	if err != nil || lag[mq.TopicPartition{Topic: topic}] != 0 || handled.Load() != int64(b.N) {
 		b.Errorf("%d of %d records were handled, and the lag is %v (%v)", handled.Load(), b.N, lag, err)
 	}
 }
 
-func (l queueLoad) consume(ctx context.Context, c *mq.Consumer, count func(int)) error {
+func (l queueLoad) consume(ctx context.Context, c *mq.Consumer, count func(int), slept *atomic.Int64) error {
 	if l.poll == 0 {
 		return c.Run(ctx, mq.HandlerFunc(func(context.Context, *mq.Record) error {
-			time.Sleep(l.work)
+			if l.work > 0 {
+				began := time.Now()
+				time.Sleep(l.work)
+				slept.Add(int64(time.Since(began)))
+			}
 			count(1)
 			return nil
 		}))

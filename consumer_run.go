@@ -157,12 +157,18 @@ func (c *Consumer) handle(ctx context.Context, h Handler, run run) (err error) {
 
 // callHandler calls the handler. If it panics, callHandler returns a PanicError.
 func callHandler(ctx context.Context, h Handler, r *Record) (err error) {
+	returned := false
 	defer func() {
+		if returned {
+			return // recover would grow the stack of a new goroutine, which takes a microsecond
+		}
 		if v := recover(); v != nil {
 			err = &PanicError{Value: v, Stack: debug.Stack()}
 		}
 	}()
-	return h.Handle(ctx, r)
+	err = h.Handle(ctx, r)
+	returned = true
+	return err
 }
 
 func handlerError(r *Record, err error) error {

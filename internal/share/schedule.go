@@ -3,6 +3,7 @@ package share
 import (
 	"context"
 	"errors"
+	"runtime"
 	"time"
 
 	"github.com/raftmq/mq/internal/api"
@@ -64,6 +65,7 @@ func (m *Member) scheduleLoop() {
 		if m.ctx.Err() != nil {
 			return
 		}
+		runtime.Gosched() // handlers that are about to return then share the call
 		m.mu.Lock()
 		timer.Reset(m.scheduleLocked(time.Now()))
 		m.mu.Unlock()

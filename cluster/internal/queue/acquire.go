@@ -147,6 +147,11 @@ func (q *Queue) deliver(req *api.AcquireRequest, resp *api.AcquireResponse) {
 		e.deliveries, e.due, e.failure = e.deliveries+1, 0, ""
 		suspects = suspects && !e.suspect
 		q.locks.takeKey(e.key)
+		if locked == nil { // the other records probably have about the same size
+			n := min(limit, len(q.retries.cache)+len(q.delayed.cache)+int(min(q.end-q.cursor, api.MaxAcquire))+1)
+			locked, resp.Deliveries = make([]lock, 0, n), make([]api.Delivery, 0, n)
+			batch.Grow(record.HeaderSize + min(n*(batch.SizeOf(r.Key, r.Value, r.Headers, r.Timestamp)+4), max(req.MaxBytes, 0), maxAcquireBytes))
+		}
 		locked = append(locked, lock{entry: e})
 		batch.Append(r.Key, r.Value, r.Headers, r.Timestamp)
 		resp.Deliveries = append(resp.Deliveries, api.Delivery{Offset: e.offset, LeaderEpoch: r.LeaderEpoch, Count: e.deliveries, Suspect: e.suspect})

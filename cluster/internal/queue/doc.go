@@ -22,5 +22,5 @@
 //	b/key/number         a blocked record
 //
 // Records in l, r and s have taken their key. A key is a hash: a collision only orders two records that
-// need no order. Memory holds the locks, and the first few thousand records of d, r, s and x.
+// need no order. Memory holds the locks, and the first few thousand pairs of d, r, s, x and k.
 package queue

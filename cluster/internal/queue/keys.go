@@ -8,11 +8,24 @@ type backlog struct{ first, end int64 }
 
 func (b *backlog) read(r *unpack.Reader) { readNumbers(r, &b.first, &b.end) }
 
-// backlogOf returns the backlog of a key. A key that only a lock has taken has none, so a group without
-// failures and conflicts does not read the store.
+// cachedBacklogs limits the backlogs in memory.
+const cachedBacklogs = 1 << 14
+
+// loadBacklogs fills the cache of backlogs.
+func (q *Queue) loadBacklogs() {
+	q.store.scan(keyOf(tagKey), "", func(key, value []byte) bool {
+		if b, r := new(backlog), (unpack.Reader{Rest: key[1:]}); q.store.decode(value, b.read) {
+			q.backlogs[int64(r.Uint64())] = *b
+		}
+		return len(q.backlogs) < cachedBacklogs
+	})
+}
+
+// backlogOf returns the backlog of a key. A key that only a lock has taken has none. It reads the store only
+// if the cache does not have all backlogs.
 func (q *Queue) backlogOf(key int64) (b backlog, ok bool) {
-	if key == 0 || q.keys == 0 {
-		return backlog{}, false
+	if b, ok = q.backlogs[key]; ok || key == 0 || int64(len(q.backlogs)) == q.keys {
+		return b, ok
 	}
 	stored := new(backlog)
 	ok = q.store.get(keyOf(tagKey, key), stored.read)
@@ -22,6 +35,9 @@ func (q *Queue) backlogOf(key int64) (b backlog, ok bool) {
 func (q *Queue) setBacklog(key int64, b backlog, exists bool) {
 	if !exists {
 		q.keys++
+	}
+	if _, cached := q.backlogs[key]; cached || len(q.backlogs) < cachedBacklogs {
+		q.backlogs[key] = b
 	}
 	q.store.set(keyOf(tagKey, key), appendNumbers([]byte{version}, b.first, b.end))
 }
@@ -70,5 +86,6 @@ func (q *Queue) freeKey(key int64) {
 		}
 	}
 	q.store.set(keyOf(tagKey, key), nil)
+	delete(q.backlogs, key)
 	q.keys--
 }

@@ -42,6 +42,7 @@ type Queue struct {
 
 	saved       header            // as in the store
 	sequences   map[string]uint64 // of the latest request of each member
+	backlogs    map[int64]backlog // a cache, by key
 	requests    int64
 	oldestRetry int64 // no record with a smaller offset waits for a retry
 	purge       *scan // removes deleted records from retries; nil if there are none
@@ -62,6 +63,7 @@ func Load(records *Reader, group string, now Time) (*Queue, error) {
 	q.mustCommit = q.store.get(keyOf(tagHeader), q.read)
 	q.clock = q.clockAt(now.Wall)
 	q.saved = q.header
+	q.loadBacklogs()
 	q.locks.load(&q.store, now.Monotonic)
 	for member, grants := range q.locks.byMember {
 		for g := range grants {
@@ -92,7 +94,8 @@ func (q *Queue) Replace(id uint64, offset int64) *Queue {
 }
 
 func newQueue(records *Reader, group string, now Time) *Queue {
-	q := &Queue{group: group, records: records, store: newStore(records.log, group), locks: newLocks(), sequences: make(map[string]uint64), now: now}
+	q := &Queue{group: group, records: records, store: newStore(records.log, group), locks: newLocks(), now: now}
+	q.sequences, q.backlogs = make(map[string]uint64), make(map[int64]backlog)
 	q.delayed, q.retries = timeline{store: &q.store, tag: tagDelayed}, timeline{store: &q.store, tag: tagRetries}
 	q.suspects, q.letters = timeline{store: &q.store, tag: tagSuspects}, timeline{store: &q.store, tag: tagRejected}
 	return q

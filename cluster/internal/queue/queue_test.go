@@ -507,6 +507,8 @@ func (m *model) round(produce bool) {
 			m.jobs[offset].dead = m.jobs[offset].count == m.policy.MaxAttempts
 		}
 		clear(m.held)
+	case n == 11:
+		clear(m.q.backlogs) // as if they did not fit
 	case n == 10:
 		stored := make(map[int64]bool)
 		for _, letter := range m.q.Letters().List {
