@@ -148,7 +148,7 @@ var contract = []any{
 	},
 	mq.ConsumerConfig{
 		Topics: []string{"t"}, Partitions: []int32{1}, GroupID: "g", Start: mq.StartLatest, Reset: mq.ResetNone, Isolation: mq.ReadCommitted, ReadFrom: mq.ReadNearest, Rack: "r",
-		Queue: true, LockTimeout: 1, Unordered: true,
+		Queue: true, LockTimeout: 1, Prefetch: 1, Unordered: true,
 		TopicPattern: "p", InstanceID: "i", ClientID: "c", SessionTimeout: 1, RebalanceTimeout: 1, Assignor: mq.AssignRange,
 		OnAssigned: aHook, OnRevoked: aHook, OnLost: aHook,
 		MaxBytes: 1, MinBytes: 1, MaxWait: 1, PollInterval: 1, MaxBufferedBytes: 1, AutoCommitInterval: 1, SoftStopTimeout: 1, Timeout: 1, CloseTimeout: 1,

@@ -14,9 +14,9 @@ import (
 
 // queueLoad describes the members of a queue group.
 type queueLoad struct {
-	consumers, concurrency int
-	work                   time.Duration // of a handler
-	poll                   int           // the limit of Poll; 0 uses Run
+	consumers, concurrency, prefetch int
+	work                             time.Duration // of a handler
+	poll                             int           // the limit of Poll; 0 uses Run
 }
 
 // BenchmarkQueue empties one partition on disk with a queue group. Records have 100 bytes. The time
@@ -29,12 +29,15 @@ func BenchmarkQueue(b *testing.B) {
 		for _, load := range []queueLoad{
 			{consumers: 50, concurrency: 1, work: 10 * time.Millisecond},
 			{consumers: 1, concurrency: 50, work: 10 * time.Millisecond},
+			{consumers: 50, concurrency: 1, prefetch: 1, work: 10 * time.Millisecond},
+			{consumers: 1, concurrency: 50, prefetch: 50, work: 10 * time.Millisecond},
 			{consumers: 1, concurrency: 1},
+			{consumers: 1, concurrency: 1, prefetch: 500},
 			{consumers: 1, concurrency: 50},
 			{consumers: 1, concurrency: 1000},
 			{consumers: 1, poll: 500},
 		} {
-			way := fmt.Sprint("concurrency=", load.concurrency)
+			way := fmt.Sprint("concurrency=", load.concurrency, ",prefetch=", load.prefetch)
 			if load.poll > 0 {
 				way = fmt.Sprint("poll=", load.poll)
 			}
@@ -87,7 +90,7 @@ func (l queueLoad) measure(b *testing.B, s *server, topic string) {
 	var members sync.WaitGroup
 	var last *mq.Consumer
 	for _, e := range endpoints {
-		c := newConsumer(b, e, mq.ConsumerConfig{Topics: []string{topic}, GroupID: "g", Queue: true, Concurrency: l.concurrency})
+		c := newConsumer(b, e, mq.ConsumerConfig{Topics: []string{topic}, GroupID: "g", Queue: true, Concurrency: l.concurrency, Prefetch: l.prefetch})
 		last = c
 		members.Go(func() { // ends with ctx
 			if err := l.consume(ctx, c, count, &slept); err != nil {

@@ -126,7 +126,7 @@ func TestQueue_KeysStayInOrderAcrossWorkersAndRetries(t *testing.T) {
 		cfg := queueOf("jobs")
 		cfg.Concurrency = 4
 		var next [keys]atomic.Int32
-		for range 3 {
+		for _, cfg.Prefetch = range []int{0, 1, 20} {
 			runWorker(t, s.consumer(t, cfg), func(_ context.Context, r *mq.Record) error {
 				if int64(r.Deliveries) <= r.Offset%3 {
 					return errors.New("not yet")
@@ -219,6 +219,23 @@ func TestQueue_WithoutAutoCommitRecordsStayLocked(t *testing.T) {
 		must(t, c.Commit(soon(t))) // accepts b
 		must(t, c.Close())
 		wantDeliveries(t, s.consumer(t, cfg), "a#2", "c#2")
+	})
+}
+
+func TestPrefetch_SlowHandlerLeavesItsRecordsToOthers(t *testing.T) {
+	eachQueue(t, 1, func(t *testing.T, s *server, p *mq.Producer) {
+		send(t, p, "a", "b", "c")
+		cfg := queueOf("jobs")
+		cfg.Prefetch = 5
+		began, release := make(chan struct{}, 3), make(chan struct{})
+		defer close(release)
+		runWorker(t, s.consumer(t, cfg), func(context.Context, *mq.Record) error {
+			began <- struct{}{}
+			<-release
+			return nil
+		})
+		<-began
+		wantDeliveries(t, s.consumer(t, cfg), "b#1", "c#1")
 	})
 }
 

@@ -61,6 +61,14 @@ type ConsumerConfig struct {
 	// Default 30s. Range: 1 second to 12 hours. Kafka: share.record.lock.duration.ms.
 	LockTimeout time.Duration `yaml:"lock_timeout"`
 
+	// Prefetch is the number of records that Run acquires in a queue group beyond its free handlers, so
+	// that handlers do not wait for the brokers. If the consumer crashes, prefetched records keep their
+	// count. The brokers learn of the start of such a record a moment late. So after a crash, a record
+	// can have one attempt that is not counted. Retries are never prefetched.
+	//
+	// Default 0: each attempt is counted before it begins. At most 100,000. RabbitMQ: prefetch count.
+	Prefetch int `yaml:"prefetch"`
+
 	// Unordered lets a queue group deliver records with the same key at the same time. Default false.
 	Unordered bool `yaml:"unordered"`
 
@@ -178,7 +186,7 @@ type ConsumerConfig struct {
 	// Messages and Poll ignore this setting.
 	//
 	// In a queue group, a slow record delays only its key. Each attempt is stored before it begins, so
-	// very short handlers need a Concurrency in the hundreds for the highest throughput.
+	// very short handlers need Prefetch, or a Concurrency in the hundreds, for the highest throughput.
 	Concurrency int `yaml:"concurrency"`
 
 	// Retry decides how often Run handles a record again after an error. Meanwhile records that

@@ -68,7 +68,11 @@ func (c *Consumer) runQueue(ctx, calls context.Context, h Handler) error {
 		}
 		for i, r := range c.recordsOf(ds) {
 			handlers.Go(func() {
-				c.queue.Handle(calls, ds[i], func(calls context.Context) api.Ack { return c.attempt(ctx, calls, h, r) })
+				attempt := func(calls context.Context) api.Ack { return c.attempt(ctx, calls, h, r) }
+				own := reader{group: c.cfg.GroupID}
+				for d := c.queue.Handle(calls, ds[i], attempt); d != nil; d = c.queue.Handle(calls, d, attempt) {
+					r = own.delivered(new(Record), d)
+				}
 			})
 		}
 	}
@@ -124,11 +128,16 @@ func (c *Consumer) rangeQueue(ctx context.Context, yield func(*Record, error) bo
 func (c *Consumer) recordsOf(ds []*share.Delivery) []*Record {
 	records, rs := make([]Record, len(ds)), make([]*Record, len(ds))
 	for i, d := range ds {
-		records[i] = Record{Topic: d.Topic, Partition: d.Partition, Offset: d.Offset, LeaderEpoch: d.LeaderEpoch, Deliveries: int(d.Deliveries)}
-		rs[i] = &records[i]
-		c.reader.fill(rs[i], &d.Record)
+		rs[i] = c.reader.delivered(&records[i], d)
 	}
 	return rs
+}
+
+// delivered fills in a record of a queue group, and returns it.
+func (r *reader) delivered(to *Record, d *share.Delivery) *Record {
+	to.Topic, to.Partition, to.Offset, to.LeaderEpoch, to.Deliveries = d.Topic, d.Partition, d.Offset, d.LeaderEpoch, int(d.Deliveries)
+	r.fill(to, &d.Record)
+	return to
 }
 
 func queueError(err error) error {
@@ -142,11 +151,13 @@ func queueError(err error) error {
 func (c ConsumerConfig) validateQueue(faults *configFaults) {
 	if !c.Queue {
 		faults.add(c.LockTimeout != 0, "lock_timeout: only for a queue group")
+		faults.add(c.Prefetch != 0, "prefetch: only for a queue group")
 		faults.add(c.Unordered, "unordered: only for a queue group")
 		return
 	}
 	const shared = "not in a queue group, whose members share all partitions"
 	faults.add(c.GroupID == "", "queue: needs a group_id")
+	faults.add(c.Prefetch < 0 || c.Prefetch > api.MaxLocks, "prefetch: %d is not within 0 and %d", c.Prefetch, api.MaxLocks)
 	faults.add(len(c.Partitions) > 0, "partitions: %s", shared)
 	faults.add(c.InstanceID != "", "instance_id: %s", shared)
 	faults.add(c.Assignor != "", "assignor: %s", shared)
@@ -171,7 +182,7 @@ func (c ConsumerConfig) queueMember(r *route.Router) share.Config {
 			LockTimeout: c.LockTimeout, MaxAttempts: int32(max(min(c.Retry.MaxAttempts, math.MaxInt32), -1)),
 			Backoff: c.Retry.Backoff, MaxBackoff: c.Retry.MaxBackoff, DeadLetterTopic: c.DeadLetterTopic, Unordered: c.Unordered,
 		},
-		MaxBytes: min(c.MaxBytes, c.MaxBufferedBytes), MaxBufferedBytes: c.MaxBufferedBytes,
+		Prefetch: c.Prefetch, MaxBytes: min(c.MaxBytes, c.MaxBufferedBytes), MaxBufferedBytes: c.MaxBufferedBytes,
 		MaxWait: c.MaxWait, Timeout: c.Timeout, CloseTimeout: c.CloseTimeout,
 	}
 }

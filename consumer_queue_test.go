@@ -148,6 +148,35 @@ func TestQueue_LockIsRenewedUntilTheWorkerIsUnreachable(t *testing.T) {
 	wantError(t, <-ended, mq.ErrLockLost)
 }
 
+func TestPrefetch_CrashCountsOnlyTheRunningRecord(t *testing.T) {
+	b := openQueueBroker(t, "done", "running", "ahead")
+	cfg := queueOf("jobs")
+	cfg.Prefetch, cfg.SoftStopTimeout = 2, -1
+	var crashed, restarted atomic.Bool
+	defer restarted.Store(true)
+	runWorker(t, newConsumer(t, mq.RouterEndpoint(b.intercept(t, "Acquire", func(req any, pass func()) bool {
+		if crashed.Load() && !restarted.Load() {
+			return false
+		}
+		pass()
+		crashed.Store(slices.ContainsFunc(req.(*api.AcquireRequest).Acks, func(a api.Ack) bool { return a.Type == api.AckStart }))
+		return true
+	})), cfg), func(ctx context.Context, r *mq.Record) error {
+		if r.Offset > 0 {
+			<-ctx.Done()
+		}
+		return nil
+	})
+	eventually(t, "the broker knows of the start", crashed.Load)
+	b.expireLocks(t)
+	rs := take(t, newConsumer(t, b, cfg), 2)
+	for _, r := range rs {
+		if want := map[string]int{"running": 2, "ahead": 1}[string(r.Value)]; r.Deliveries != want {
+			t.Errorf("%s is at delivery %d, want %d", r.Value, r.Deliveries, want)
+		}
+	}
+}
+
 func TestQueue_DeadLetterIsStoredOnce(t *testing.T) {
 	for name, produce := range map[string]func(first, second func(), req *api.ProduceRequest){
 		"response is lost and the id has expired": func(first, second func(), req *api.ProduceRequest) {

@@ -78,7 +78,7 @@ const (
 // acquire reserves memory for the response before the broker locks records. If there is no memory,
 // the request only acknowledges records, and the member asks again.
 func (s *Server) acquire(ctx context.Context, b api.Broker, q *api.AcquireRequest) (*api.AcquireResponse, error) {
-	if q.MaxRecords <= 0 {
+	if q.MaxRecords <= 0 && q.Prefetch <= 0 {
 		return b.Acquire(ctx, q)
 	}
 	if most := min(s.cfg.MaxFetchBytes, maxAcquireBytes); q.MaxBytes <= 0 || q.MaxBytes > most {
@@ -88,7 +88,7 @@ func (s *Server) acquire(ctx context.Context, b api.Broker, q *api.AcquireReques
 	wait, cancel := context.WithTimeout(ctx, acquireWait)
 	defer cancel()
 	if answer.Hold(wait, q.MaxBytes) != nil {
-		q.MaxRecords = 0
+		q.MaxRecords, q.Prefetch = 0, 0
 		return b.Acquire(ctx, q)
 	}
 	a, err := b.Acquire(ctx, q)

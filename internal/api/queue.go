@@ -94,6 +94,11 @@ type AcquireRequest struct {
 	MaxRecords int  // may be 0
 	MaxBytes   int  // the last record may exceed it
 	NoSuspect  bool // the member has a suspect record already: see Delivery.Suspect
+
+	// Prefetch asks for so many records after the first MaxRecords. If the lock of such a record expires
+	// before its AckStart, the delivery does not count. Only records that have neither failed nor
+	// expired are prefetched; the response ends before any other record.
+	Prefetch int
 }
 
 // AckType is the outcome of a delivery.
@@ -106,6 +111,7 @@ const (
 	AckReject  AckType = 3 // the record becomes a dead letter
 	AckRenew   AckType = 4 // the lock gets its full time again
 	AckReturn  AckType = 5 // the record is redelivered at once, and the delivery does not count
+	AckStart   AckType = 6 // AckRenew for a prefetched record whose handler has begun
 )
 
 // Ack acknowledges a locked record.

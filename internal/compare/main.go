@@ -32,9 +32,10 @@ var systems = []struct {
 	name, synced string
 	measure      measurement
 }{
-	{"mq, Run, Concurrency 500", "always", measureMQ(500, runHandlers)},
-	{"mq, Run, Concurrency 2000", "always", measureMQ(2000, runHandlers)},
-	{"mq, Poll(500)", "always", measureMQ(1, pollRecords)},
+	{"mq, Run, Prefetch 500", "always", measureMQ(1, 500, runHandlers)},
+	{"mq, Run, Concurrency 500", "always", measureMQ(500, 0, runHandlers)},
+	{"mq, Run, Concurrency 2000", "always", measureMQ(2000, 0, runHandlers)},
+	{"mq, Poll(500)", "always", measureMQ(1, 0, pollRecords)},
 	{"JetStream, Consume, 500 ahead", "every 2 minutes", measureJetStream},
 	{"River, 2000 workers", "always", measureRiver},
 }

@@ -11,7 +11,7 @@ import (
 )
 
 // measureMQ measures a queue group on one partition, over gRPC.
-func measureMQ(concurrency int, consume func(context.Context, *mq.Consumer, int) error) measurement {
+func measureMQ(concurrency, prefetch int, consume func(context.Context, *mq.Consumer, int) error) measurement {
 	return func(ctx context.Context, dir string, jobs int) (time.Duration, error) {
 		broker, err := mq.OpenBroker(ctx, mq.BrokerConfig{DataDir: dir, Listen: "127.0.0.1:0"})
 		if err != nil {
@@ -28,7 +28,7 @@ func measureMQ(concurrency int, consume func(context.Context, *mq.Consumer, int)
 		}
 
 		began := time.Now()
-		c, err := mq.NewConsumer(client, mq.ConsumerConfig{Topics: []string{"jobs"}, GroupID: "g", Queue: true, Concurrency: concurrency})
+		c, err := mq.NewConsumer(client, mq.ConsumerConfig{Topics: []string{"jobs"}, GroupID: "g", Queue: true, Concurrency: concurrency, Prefetch: prefetch})
 		if err != nil {
 			return 0, err
 		}

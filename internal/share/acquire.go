@@ -24,12 +24,19 @@ type call struct {
 	probe     bool
 }
 
-// acquireLocked starts a call that sends outcomes, and asks for up to want records.
-func (m *Member) acquireLocked(p *partition, want int, renew bool, now time.Time) {
+func (c *call) wantsRecords() bool { return c.MaxRecords+c.Prefetch > 0 }
+
+// renews reports whether Acks[i] keeps the lock.
+func (c *call) renews(i int) bool {
+	return c.Acks[i].Type == api.AckRenew || c.Acks[i].Type == api.AckStart
+}
+
+// acquireLocked starts a call that sends outcomes, and asks for up to want records, and ahead more.
+func (m *Member) acquireLocked(p *partition, want, ahead int, renew bool, now time.Time) {
 	m.mu.sequence++
 	c := &call{partition: p, sent: now, probe: p.needsProbe(), AcquireRequest: api.AcquireRequest{
 		Queue: p.queue, MemberID: m.id, Policy: m.cfg.Policy, Start: p.start, Sequence: m.mu.sequence, Complete: renew,
-		MaxRecords: want, MaxBytes: m.cfg.MaxBytes, NoSuspect: m.mu.suspects > 0,
+		MaxRecords: want, Prefetch: ahead, MaxBytes: m.cfg.MaxBytes, NoSuspect: m.mu.suspects > 0,
 	}}
 	c.addAcks()
 	if renew || len(p.held) == len(c.Acks) {
@@ -40,8 +47,9 @@ func (m *Member) acquireLocked(p *partition, want int, renew bool, now time.Time
 		m.mu.probes++
 	}
 	m.mu.requested += want
+	m.mu.prefetch.requested += ahead
 	timeout := m.timeout(p.failures / 8)
-	if want > 0 {
+	if c.wantsRecords() {
 		timeout = m.timeout(p.slow)
 	}
 	m.loops.Go(func() { // ends with ctx
@@ -51,7 +59,7 @@ func (m *Member) acquireLocked(p *partition, want int, renew bool, now time.Time
 	})
 }
 
-// addAcks adds the oldest outcomes. If the call is Complete, it renews all other locks.
+// addAcks adds the oldest outcomes, and the starts. If the call is Complete, it renews all other locks.
 func (c *call) addAcks() {
 	p := c.partition
 	n, reasons := 0, 0
@@ -66,11 +74,17 @@ func (c *call) addAcks() {
 				c.named = append(c.named, d)
 			}
 		}
+	} else {
+		c.named = append(c.named, slices.DeleteFunc(p.starts, func(d *Delivery) bool { return d.done || d.ack.Type != 0 })...)
 	}
+	p.starts = nil // after a failure, the next call is Complete
 	c.Acks = make([]api.Ack, len(c.named))
 	for i, d := range c.named {
 		if c.Acks[i] = d.ack; i >= n {
 			c.Acks[i] = api.Ack{Offset: d.Offset, Deliveries: d.Deliveries, Type: api.AckRenew}
+			if d.started {
+				c.Acks[i].Type = api.AckStart
+			}
 		}
 	}
 }
@@ -96,6 +110,7 @@ func (m *Member) send(ctx context.Context, c *call) {
 		}
 		m.notePaceLocked(c, err)
 		m.mu.requested -= c.MaxRecords
+		m.mu.prefetch.requested -= c.Prefetch
 		switch {
 		case m.mu.byKey[p.key] != p: // its topic or group was deleted
 		case err != nil:
@@ -104,7 +119,10 @@ func (m *Member) send(ctx context.Context, c *call) {
 			failures = p.failures
 		default:
 			p.leader, p.available, p.failures, p.err, p.unsure, p.lostResponse = leader, resp.Available, 0, nil, false, false
-			lost = m.confirmLocked(c, resp.Lost) + m.receiveLocked(p, ds)
+			lost = m.confirmLocked(c, resp.Lost) + m.receiveLocked(p, ds, c.MaxRecords)
+			if c.wantsRecords() {
+				p.noPrefetch = c.Prefetch > 0 && len(ds) <= c.MaxRecords && resp.Available > 0
+			}
 			p.acks = slices.DeleteFunc(p.acks, func(d *Delivery) bool { return d.done })
 		}
 	})
@@ -120,7 +138,7 @@ func (m *Member) send(ctx context.Context, c *call) {
 // notePaceLocked counts slow calls for records. partition.failures can't count them: the call after a failure
 // needs no commit, and succeeds.
 func (m *Member) notePaceLocked(c *call, err error) {
-	if c.MaxRecords == 0 {
+	if !c.wantsRecords() {
 		return
 	}
 	// Half of the timeout, because a broker may give up before the deadline.
@@ -137,9 +155,9 @@ func (c *call) markUncertainLocked(sent bool) {
 	if !sent {
 		return
 	}
-	c.partition.lostResponse = c.partition.lostResponse || c.MaxRecords > 0
+	c.partition.lostResponse = c.partition.lostResponse || c.wantsRecords()
 	for i, d := range c.named {
-		d.resent = d.resent || c.Acks[i].Type != api.AckRenew
+		d.resent = d.resent || !c.renews(i)
 	}
 }
 
@@ -175,7 +193,7 @@ func (m *Member) confirmLocked(c *call, offsets []int64) (lost int) {
 	}
 	for i, d := range c.named {
 		switch isRefused := refused[d.Offset]; {
-		case !isRefused && c.Acks[i].Type == api.AckRenew:
+		case !isRefused && c.renews(i):
 			d.renewed = c.sent
 		case !isRefused:
 			m.dropLocked(d, nil)
@@ -191,8 +209,9 @@ func (m *Member) confirmLocked(c *call, offsets []int64) (lost int) {
 	return lost
 }
 
-// receiveLocked adds records to the inbox, and returns the number of lost locks.
-func (m *Member) receiveLocked(p *partition, ds []Delivery) (lost int) {
+// receiveLocked adds the first want records to the inbox. The others are prefetched. It returns the number of lost locks.
+func (m *Member) receiveLocked(p *partition, ds []Delivery, want int) (lost int) {
+	now := time.Now()
 	for i := range ds {
 		d := &ds[i]
 		if old := p.held[d.Offset]; old != nil {
@@ -207,10 +226,11 @@ func (m *Member) receiveLocked(p *partition, ds []Delivery) (lost int) {
 				continue
 			}
 		}
-		if len(m.mu.inbox) == 0 {
-			m.mu.arrived = time.Now()
+		if d.arrived = now; i < want {
+			m.mu.inbox = append(m.mu.inbox, d)
+		} else {
+			m.mu.prefetch.ahead = append(m.mu.prefetch.ahead, d)
 		}
-		m.mu.inbox = append(m.mu.inbox, d)
 	}
 	return lost
 }

@@ -35,6 +35,8 @@ type Delivery struct {
 	// Guarded by Member.mu:
 	partition *partition
 	suspect   bool
+	started   bool // it was prefetched, and its handler has begun
+	arrived   time.Time
 	renewed   time.Time               // the lock lasts at least LockTimeout from then
 	cancel    context.CancelCauseFunc // of its handler, or nil
 	finished  bool                    // by a later Poll; waits for Commit
@@ -186,6 +188,9 @@ func (m *Member) takeLocked() []*Delivery {
 	m.mu.inbox = nil
 	if !m.mu.polling {
 		m.mu.running += len(ds)
+		for d := m.startAheadLocked(); d != nil; d = m.startAheadLocked() {
+			ds = append(ds, d)
+		}
 	} else if len(ds) > 0 {
 		m.mu.slots, m.mu.polled = 0, ds
 	}
@@ -193,8 +198,9 @@ func (m *Member) takeLocked() []*Delivery {
 }
 
 // Handle calls a handler for a record of Next, and has its outcome sent. The ctx of the handler also ends
-// when the lock is lost.
-func (m *Member) Handle(ctx context.Context, d *Delivery, handler func(context.Context) api.Ack) {
+// when the lock is lost. If a prefetched record takes over the slot, Handle returns it, and the caller must
+// handle it next.
+func (m *Member) Handle(ctx context.Context, d *Delivery, handler func(context.Context) api.Ack) (next *Delivery) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	m.mu.Lock()
@@ -202,15 +208,23 @@ func (m *Member) Handle(ctx context.Context, d *Delivery, handler func(context.C
 	d.cancel = cancel
 	m.mu.Unlock()
 	ack := api.Ack{Type: api.AckRelease, Delay: -1, Reason: "the handler called runtime.Goexit"}
+	exited := true
 	defer m.update(func() {
 		m.ackLocked(d, ack)
 		m.mu.running--
+		if m.mu.prefetch.stalled = false; exited {
+			m.changed.Notify() // Next fills the slot
+		} else {
+			next = m.startAheadLocked()
+		}
 	})
 	if lost || time.Since(renewed) >= m.cfg.Policy.LockTimeout {
 		ack = api.Ack{Type: api.AckReturn}
-		return
+	} else {
+		ack = handler(ctx)
 	}
-	ack = handler(ctx)
+	exited = false
+	return nil
 }
 
 // Settle has the outcome of a record sent, unless it has one. It does not wait.
@@ -282,8 +296,9 @@ func (m *Member) Drain(ctx context.Context) error {
 	err := m.wait(ctx, func() bool {
 		m.mu.slots = 0
 		m.returnInboxLocked()
+		m.returnAheadLocked()
 		unsent = slices.ContainsFunc(m.mu.partitions, func(p *partition) bool { return len(p.acks) > 0 })
-		return !unsent && m.mu.requested == 0 && !slices.ContainsFunc(m.mu.partitions, func(p *partition) bool { return p.lostResponse })
+		return !unsent && m.mu.requested+m.mu.prefetch.requested == 0 && !slices.ContainsFunc(m.mu.partitions, func(p *partition) bool { return p.lostResponse })
 	})
 	if err != nil && unsent {
 		return fmt.Errorf("acknowledge records: %w: %w", mqerr.ErrTimeout, err)

@@ -26,7 +26,7 @@ func TestMember_ReturnsRecordsWhoseLockMayHaveExpired(t *testing.T) {
 			m := &Member{cfg: Config{Policy: api.QueuePolicy{LockTimeout: lock}}, work: notify.NewSignal()}
 			p := &partition{held: make(map[int64]*Delivery)}
 			m.SetSlots(1)
-			m.receiveLocked(p, []Delivery{{partition: p, renewed: time.Now()}})
+			m.receiveLocked(p, []Delivery{{partition: p, renewed: time.Now()}}, 1)
 			<-time.After(c.beforeNext)
 			ds := m.takeLocked()
 			<-time.After(c.beforeHandle)

@@ -1,9 +1,9 @@
 // Package share is the client side of queue groups, which Kafka calls share groups (KIP-932). A Member
 // acquires records from the leaders of partitions, renews their locks, and sends their outcomes.
 //
-// Brokers count a delivery when they hand out the record. So a Member does not prefetch. Its reader has
-// slots, and the Member asks only for records that fill them. The acknowledgement of a record and the
-// request for the next record share a call.
+// Brokers count a delivery when they hand out the record. So the reader of a Member has slots, and
+// the Member asks only for records that fill them, unless Prefetch is set. The acknowledgement of a record
+// and the request for the next record share a call.
 //
 //	heartbeatLoop ─► partitions ─► scheduleLoop ─┬─► acquire, one call per partition ─► inbox ─► reader
 //	                                    ▲        └─► await, one call per broker                    │
@@ -39,6 +39,7 @@ type Config struct {
 	Policy            api.QueuePolicy
 	Start             api.QueueStart // for the partitions of the first assignment
 	AutoCommit        bool
+	Prefetch          int
 
 	MaxBytes, MaxBufferedBytes     int
 	MaxWait, Timeout, CloseTimeout time.Duration
@@ -78,10 +79,11 @@ type Member struct {
 		bytes     int  // of all held records
 		suspects  int  // held, and without an outcome
 
-		inbox   []*Delivery // that the reader has not taken yet
-		arrived time.Time   // of the first record in inbox
-		polled  []*Delivery // of the last Poll
-		lost    error       // of a finished record whose lock was lost before Commit
+		prefetch prefetch
+
+		inbox  []*Delivery // that the reader has not taken yet
+		polled []*Delivery // of the last Poll
+		lost   error       // of a finished record whose lock was lost before Commit
 	}
 }
 
@@ -112,6 +114,7 @@ func (m *Member) leave() error {
 	defer cancel()
 	m.update(func() {
 		m.returnInboxLocked()
+		m.returnAheadLocked()
 		for d := range m.heldLocked {
 			m.ackLocked(d, api.Ack{Type: api.AckRelease, Reason: "the consumer was closed before the record was acknowledged"})
 		}

@@ -19,10 +19,12 @@ type partition struct {
 	queue api.Queue
 	start api.QueueStart
 
-	held      map[int64]*Delivery
-	acks      []*Delivery // with an outcome that the leader has not confirmed
-	available int         // the leader's estimate
-	paused    bool
+	held       map[int64]*Delivery
+	acks       []*Delivery // with an outcome that the leader has not confirmed
+	starts     []*Delivery // prefetched records that have begun since the last call
+	noPrefetch bool        // the last call for records could prefetch none
+	available  int         // the leader's estimate
+	paused     bool
 
 	leader  route.Leader // that has answered last
 	calling bool
@@ -72,10 +74,14 @@ func (m *Member) scheduleLoop() {
 	}
 }
 
+func (m *Member) mayAcquireLocked() bool {
+	return m.mu.err == nil && m.mu.bytes < m.cfg.MaxBufferedBytes
+}
+
 // freeLocked returns how many records the member may ask for.
 func (m *Member) freeLocked() int {
-	promised := m.mu.requested + len(m.mu.inbox)
-	if m.mu.err != nil || m.mu.bytes >= m.cfg.MaxBufferedBytes || m.mu.polling && promised > 0 {
+	promised := m.mu.requested + len(m.mu.inbox) + m.mu.prefetch.requested + len(m.mu.prefetch.ahead)
+	if !m.mayAcquireLocked() || m.mu.polling && promised > 0 {
 		return 0
 	}
 	return max(m.mu.slots-m.mu.running-promised, 0)
@@ -90,29 +96,37 @@ func (m *Member) scheduleLocked(now time.Time) time.Duration {
 		}
 		return !now.Before(t)
 	}
-	if m.mu.slots == 0 && len(m.mu.inbox) > 0 && passed(m.mu.arrived.Add(inboxTime)) {
+	if m.mu.slots == 0 && len(m.mu.inbox) > 0 && passed(m.mu.inbox[0].arrived.Add(inboxTime)) {
 		m.returnInboxLocked()
 	}
-	hungry, first, n := m.freeLocked() > 0, m.mu.turn, len(m.mu.partitions)
+	if f := &m.mu.prefetch; len(f.ahead) > 0 && (m.mu.slots == 0 || m.mu.polling || passed(f.ahead[0].arrived.Add(aheadTime))) {
+		m.returnAheadLocked()
+		f.stalled = true
+	}
+	room := m.roomAheadLocked()
+	hungry, first, n := m.freeLocked()+room > 0, m.mu.turn, len(m.mu.partitions)
 	for i := range n {
 		p := m.mu.partitions[(first+i)%n]
 		if p.calling || p.needsProbe() || !passed(p.retryAt) {
 			continue
 		}
-		want := 0
+		want, ahead := 0, 0
 		if !p.unsure && !p.paused { // each outcome may free a key
-			want = min(m.freeLocked(), p.available+len(p.acks), api.MaxAcquire, api.MaxLocks-len(p.held))
+			most := min(p.available+len(p.acks), api.MaxAcquire, api.MaxLocks-len(p.held))
+			want = min(m.freeLocked(), most)
+			ahead = min(room, most-want)
+			room -= ahead
 		}
-		if renew := p.unsure || len(p.held) > 0 && passed(p.renewAt); renew || want > 0 || len(p.acks) > 0 {
-			m.acquireLocked(p, want, renew, now)
+		if renew := p.unsure || len(p.held) > 0 && passed(p.renewAt); renew || want+ahead+len(p.acks)+len(p.starts) > 0 {
+			m.acquireLocked(p, want, ahead, renew, now)
 		}
-		if want > 0 {
+		if want+ahead > 0 {
 			m.mu.turn = (first + i + 1) % n
 		}
 	}
 	for i := 0; i < n && m.mu.probes < maxProbes; i++ {
 		if p := m.mu.partitions[m.mu.probeTurn%n]; p.needsProbe() && !p.calling && passed(p.retryAt) {
-			m.acquireLocked(p, 0, true, now)
+			m.acquireLocked(p, 0, 0, true, now)
 		}
 		m.mu.probeTurn = (m.mu.probeTurn + 1) % n
 	}

@@ -52,7 +52,10 @@ func (q *Queue) Acquire(req *api.AcquireRequest) (*api.AcquireResponse, error) {
 
 func (q *Queue) acknowledge(l *lock, ack *api.Ack) {
 	switch ack.Type {
-	case api.AckRenew:
+	case api.AckRenew, api.AckStart:
+		if ack.Type == api.AckStart && l.prefetched {
+			l.prefetched, q.locks.changed[l.grant] = false, true
+		}
 		l.deadline, l.extended, l.named = q.now.Monotonic+l.grant.timeout, 0, q.requests
 	case api.AckAccept:
 		q.accepted++
@@ -127,12 +130,13 @@ func (q *Queue) deliver(req *api.AcquireRequest, resp *api.AcquireResponse) {
 	var (
 		batch    record.Builder
 		locked   []lock
-		limit    = min(req.MaxRecords, api.MaxAcquire, api.MaxLocks-len(q.locks.byOffset))
+		limit    = min(min(req.MaxRecords, api.MaxAcquire)+min(req.Prefetch, api.MaxAcquire), api.MaxAcquire, api.MaxLocks-len(q.locks.byOffset))
 		suspects = !req.NoSuspect
 	)
 	for len(locked) < limit && (len(locked) == 0 || batch.Size() < min(req.MaxBytes, maxAcquireBytes)) {
 		e, from, ok := q.peek(suspects)
-		if !ok {
+		e.prefetched = len(locked) >= req.MaxRecords
+		if !ok || e.prefetched && (e.deliveries > 0 || e.uncounted) {
 			break
 		}
 		r := q.record(e.offset)

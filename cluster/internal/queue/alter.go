@@ -140,7 +140,7 @@ func (q *Queue) alterLocked(a *Alteration, l *lock) {
 	delete(a.offsets, l.offset)
 	a.Changed++
 	ack := api.Ack{Type: a.req.Type, Reason: a.req.Reason}
-	if ack.Type == api.AckRelease && l.attemptsLeft() <= 0 {
+	if ack.Type == api.AckRelease && (l.attemptsLeft() <= 0 || l.prefetched) {
 		ack.Type = api.AckReturn // the operator wants a retry, not a dead letter
 	}
 	q.acknowledge(l, &ack)

@@ -5,6 +5,7 @@ import (
 	"math"
 	"time"
 
+	"github.com/raftmq/mq/internal/api"
 	"github.com/raftmq/mq/internal/unpack"
 )
 
@@ -130,7 +131,7 @@ func (ls *locks) takeKey(key int64) {
 // remove ends a lock. The caller must schedule the record or free its key.
 func (ls *locks) remove(l *lock) entry {
 	g := l.grant
-	l.grant = nil
+	l.grant, l.prefetched = nil, false
 	delete(ls.byOffset, l.offset)
 	delete(ls.keys, l.key)
 	ls.changed[g] = true
@@ -158,7 +159,7 @@ func (ls *locks) save(s *store) {
 // expiryInterval limits how often all locks are searched for expired ones, in ms.
 const expiryInterval = 50
 
-// expireLocks ends the locks whose time is over. Their deliveries count.
+// expireLocks ends the locks whose time is over. Their deliveries count, unless they are only prefetched.
 func (q *Queue) expireLocks() {
 	now := q.now.Monotonic
 	if now < q.locks.earliest {
@@ -168,6 +169,11 @@ func (q *Queue) expireLocks() {
 	for _, l := range q.locks.byOffset {
 		if l.deadline > now || q.Full() {
 			earliest = min(earliest, l.deadline)
+			continue
+		}
+		if l.prefetched {
+			l.uncounted = true
+			q.acknowledge(l, &api.Ack{Type: api.AckReturn})
 			continue
 		}
 		failure := "the lock has expired: consumer " + l.grant.member + " has crashed or was unreachable"

@@ -345,6 +345,20 @@ func TestLock_OfLostResponseDoesNotCount(t *testing.T) {
 	l.want("b", "1#1")
 }
 
+func TestPrefetch_CountsOnlyRecordsThatHaveBegun(t *testing.T) {
+	l := newLeader(t)
+	l.produce(job{}, job{}, job{})
+	resp, _ := l.call(api.AcquireRequest{MemberID: "a", MaxRecords: 1, Prefetch: 5})
+	l.want("a", "", api.Ack{Offset: 1, Type: api.AckStart}, renew(2))
+	l.failover()
+	l.pass(time.Minute)
+	again, _ := l.call(api.AcquireRequest{MemberID: "b", MaxRecords: 2, Prefetch: 5})
+	if len(resp.Deliveries) != 3 || len(again.Deliveries) != 2 || again.Deliveries[0].Count != 2 || again.Deliveries[1].Count != 2 {
+		t.Errorf("got %+v, then %+v", resp.Deliveries, again.Deliveries)
+	}
+	l.want("b", "2#1")
+}
+
 func TestSuspects_HaveTheirLastAttemptsApart(t *testing.T) {
 	l := newLeader(t)
 	l.produce(job{}, job{})

@@ -176,14 +176,17 @@ type entry struct {
 	due        int64 // position in its timeline
 	deliveries int32
 	suspect    bool
+	prefetched bool              // it is locked, and its handler is not known to have begun
+	uncounted  bool              // its lock has expired in that state
 	failure    string            // of the last attempt
 	reason     deadletter.Reason // of a rejected record
 }
 
-const minEntryBytes = 8
+const minEntryBytes = 10
 
 func (e *entry) append(b []byte) []byte {
-	b = appendBool(appendNumbers(b, e.offset, e.key, e.appended, e.due, int64(e.deliveries)), e.suspect)
+	b = appendNumbers(b, e.offset, e.key, e.appended, e.due, int64(e.deliveries))
+	b = appendBool(appendBool(appendBool(b, e.suspect), e.prefetched), e.uncounted)
 	return unpack.AppendString(unpack.AppendString(b, e.failure), string(e.reason))
 }
 
@@ -191,5 +194,6 @@ func (e *entry) encode() []byte { return e.append(append(make([]byte, 0, 40+len(
 
 func (e *entry) read(r *unpack.Reader) {
 	readNumbers(r, &e.offset, &e.key, &e.appended, &e.due)
-	e.deliveries, e.suspect, e.failure, e.reason = int32(r.Varint()), r.Byte() != 0, r.Text(), deadletter.Reason(r.Text())
+	e.deliveries, e.suspect, e.prefetched, e.uncounted = int32(r.Varint()), r.Byte() != 0, r.Byte() != 0, r.Byte() != 0
+	e.failure, e.reason = r.Text(), deadletter.Reason(r.Text())
 }

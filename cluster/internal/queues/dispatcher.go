@@ -240,7 +240,7 @@ func (d *dispatcher) step(ctx context.Context) (wait time.Duration, err error) {
 			break
 		}
 		calls = append(calls, c)
-		if c.acquire.MaxRecords > 0 {
+		if c.acquire.MaxRecords > 0 || c.acquire.Prefetch > 0 {
 			state.arrived++
 		}
 		c.response, c.err = d.acquire(c.acquire)
@@ -283,7 +283,7 @@ func (d *dispatcher) acquire(req *api.AcquireRequest) (*api.AcquireResponse, err
 		return nil, groupDeleted(d.group)
 	}
 	if d.task != nil {
-		req.MaxRecords = 0 // see queue.Alter
+		req.MaxRecords, req.Prefetch = 0, 0 // see queue.Alter
 	}
 	return d.queue.Acquire(req)
 }

@@ -154,13 +154,15 @@ func checkAcquire(req *api.AcquireRequest, name string) error {
 		return fmt.Errorf("%w: %s", mqerr.ErrInvalidRequest, fmt.Sprintf(format, args...))
 	}
 	for i := range req.Acks {
-		if t := req.Acks[i].Type; t < api.AckAccept || t > api.AckReturn {
+		if t := req.Acks[i].Type; t < api.AckAccept || t > api.AckStart {
 			return invalid("acknowledgement of type %d", t)
 		}
 	}
 	switch p := &req.Policy; {
 	case req.MemberID == "" || len(req.MemberID) > maxNameBytes:
 		return invalid("member id of %d bytes", len(req.MemberID))
+	case req.MaxRecords < 0 || req.Prefetch < 0:
+		return invalid("%d records and %d ahead", req.MaxRecords, req.Prefetch)
 	case len(req.Acks) > api.MaxLocks:
 		return invalid("%d acknowledgements, at most %d", len(req.Acks), api.MaxLocks)
 	case p.LockTimeout < api.MinLockTimeout || p.LockTimeout > api.MaxLockTimeout:

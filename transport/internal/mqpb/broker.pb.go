@@ -5560,7 +5560,10 @@ type AcquireRequest struct {
 	// The last record may exceed it. The broker may use a lower limit.
 	MaxBytes int64 `protobuf:"varint,10,opt,name=max_bytes,json=maxBytes,proto3" json:"max_bytes,omitempty"`
 	// The member holds a suspect record already.
-	NoSuspect     bool `protobuf:"varint,11,opt,name=no_suspect,json=noSuspect,proto3" json:"no_suspect,omitempty"`
+	NoSuspect bool `protobuf:"varint,11,opt,name=no_suspect,json=noSuspect,proto3" json:"no_suspect,omitempty"`
+	// Records after the first max_records. Their deliveries count only from an
+	// acknowledgement of type 6, which says that the handler has begun.
+	Prefetch      int64 `protobuf:"varint,12,opt,name=prefetch,proto3" json:"prefetch,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5670,6 +5673,13 @@ func (x *AcquireRequest) GetNoSuspect() bool {
 		return x.NoSuspect
 	}
 	return false
+}
+
+func (x *AcquireRequest) GetPrefetch() int64 {
+	if x != nil {
+		return x.Prefetch
+	}
+	return 0
 }
 
 // AcquireResponse has the records that were locked. offsets, leader_epochs,
@@ -6802,7 +6812,7 @@ const file_mq_v1_broker_proto_rawDesc = "" +
 	"\x05types\x18\x03 \x01(\fR\x05types\x12\x16\n" +
 	"\x06delays\x18\x04 \x03(\x12R\x06delays\x12!\n" +
 	"\freason_sizes\x18\x05 \x03(\rR\vreasonSizes\x12\x18\n" +
-	"\areasons\x18\x06 \x01(\fR\areasons\"\x85\x03\n" +
+	"\areasons\x18\x06 \x01(\fR\areasons\"\xa1\x03\n" +
 	"\x0eAcquireRequest\x12\"\n" +
 	"\x05queue\x18\x01 \x01(\v2\f.mq.v1.QueueR\x05queue\x12\x1b\n" +
 	"\tmember_id\x18\x02 \x01(\tR\bmemberId\x12*\n" +
@@ -6817,7 +6827,8 @@ const file_mq_v1_broker_proto_rawDesc = "" +
 	"\tmax_bytes\x18\n" +
 	" \x01(\x03R\bmaxBytes\x12\x1d\n" +
 	"\n" +
-	"no_suspect\x18\v \x01(\bR\tnoSuspect\"\xcc\x01\n" +
+	"no_suspect\x18\v \x01(\bR\tnoSuspect\x12\x1a\n" +
+	"\bprefetch\x18\f \x01(\x03R\bprefetch\"\xcc\x01\n" +
 	"\x0fAcquireResponse\x12\x12\n" +
 	"\x04lost\x18\x01 \x03(\x03R\x04lost\x12\x14\n" +
 	"\x05batch\x18\x02 \x01(\fR\x05batch\x12\x18\n" +

@@ -36,6 +36,7 @@ func encodeAcquireRequest(q *api.AcquireRequest) *mqpb.AcquireRequest {
 		MaxRecords:     int64(q.MaxRecords),
 		MaxBytes:       int64(q.MaxBytes),
 		NoSuspect:      q.NoSuspect,
+		Prefetch:       int64(q.Prefetch),
 	}
 }
 
@@ -51,6 +52,7 @@ func decodeAcquireRequest(k *checker, m *mqpb.AcquireRequest) *api.AcquireReques
 		MaxRecords: size(m.GetMaxRecords()),
 		MaxBytes:   size(m.GetMaxBytes()),
 		NoSuspect:  m.GetNoSuspect(),
+		Prefetch:   size(m.GetPrefetch()),
 	}
 }
 

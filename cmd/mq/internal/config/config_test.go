@@ -249,7 +249,7 @@ func TestConfig_PrecedenceOfFileProfileEnvAndFlag(t *testing.T) {
 		if strings.Contains(key, "tls.") && key != "client_tls.ca_file" && key != "client_tls.insecure_skip_verify" {
 			continue // needs other settings
 		}
-		if key == "topic_pattern" || key == "queue" || key == "lock_timeout" || key == "unordered" || key == "kafka_advertise" {
+		if key == "topic_pattern" || key == "queue" || key == "lock_timeout" || key == "prefetch" || key == "unordered" || key == "kafka_advertise" {
 			continue // need group_id and kafka_listen
 		}
 		value := map[string]string{

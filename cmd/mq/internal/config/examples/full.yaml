@@ -80,6 +80,7 @@ consumer:
   group_id: "my-consumer-group"       # default: "", no group and no committed offsets
   # queue: false                      # a queue group: members share records instead of partitions
   # lock_timeout: 0s                  # after which a queue group redelivers the records of a crashed member; by default 30s
+  # prefetch: 0                       # records that Run of the library acquires ahead in a queue group
   # unordered: false                  # a queue group may deliver records with the same key at the same time
   # instance_id: ""                   # of a static member: it keeps its partitions during a restart
   # client_id: ""                     # name in mq group describe
