@@ -39,3 +39,19 @@ func TestMember_ReturnsRecordsWhoseLockMayHaveExpired(t *testing.T) {
 		})
 	}
 }
+
+// If younger records went back with the oldest, the partition that refills the prefetch could starve all others.
+func TestPrefetch_EachRecordWaitsItsOwnTime(t *testing.T) {
+	m := &Member{work: notify.NewSignal()}
+	m.SetSlots(1)
+	now := time.Now()
+	old := &Delivery{partition: &partition{}, arrived: now.Add(-aheadTime)}
+	young := &Delivery{partition: &partition{}, arrived: now.Add(-aheadTime / 2)}
+	m.mu.prefetch.ahead = []*Delivery{old, young}
+	if wait := m.scheduleLocked(now); old.ack.Type != api.AckReturn || young.ack.Type != 0 || wait != aheadTime/2 {
+		t.Errorf("outcomes %d and %d, next check in %v", old.ack.Type, young.ack.Type, wait)
+	}
+	if m.startAheadLocked() != young {
+		t.Error("the younger record did not get the free slot")
+	}
+}

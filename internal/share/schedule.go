@@ -99,9 +99,13 @@ func (m *Member) scheduleLocked(now time.Time) time.Duration {
 	if m.mu.slots == 0 && len(m.mu.inbox) > 0 && passed(m.mu.inbox[0].arrived.Add(inboxTime)) {
 		m.returnInboxLocked()
 	}
-	if f := &m.mu.prefetch; len(f.ahead) > 0 && (m.mu.slots == 0 || m.mu.polling || passed(f.ahead[0].arrived.Add(aheadTime))) {
+	if m.mu.slots == 0 || m.mu.polling {
 		m.returnAheadLocked()
-		f.stalled = true
+	}
+	// Younger records stay. Otherwise only the partition that refills an empty prefetch would reach the handlers.
+	for f := &m.mu.prefetch; len(f.ahead) > 0 && passed(f.ahead[0].arrived.Add(aheadTime)); {
+		m.ackLocked(f.ahead[0], api.Ack{Type: api.AckReturn})
+		f.ahead[0], f.ahead, f.stalled = nil, f.ahead[1:], true
 	}
 	room := m.roomAheadLocked()
 	hungry, first, n := m.freeLocked()+room > 0, m.mu.turn, len(m.mu.partitions)
