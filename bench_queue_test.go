@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
+	"runtime"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -131,4 +132,33 @@ func (l queueLoad) consume(ctx context.Context, c *mq.Consumer, count func(int),
 			return c.Commit(context.WithoutCancel(ctx), rs...)
 		}
 	}
+}
+
+// BenchmarkDelayedRecords puts b.N records that are due tomorrow in front of a queue group. It reports when the
+// record behind them arrives, the heap afterwards, and how late 100 records with short delays then are.
+func BenchmarkDelayedRecords(b *testing.B) {
+	s := deployment{remote: true, disk: true}.open(b, mq.BrokerConfig{})
+	topic := s.topic(b, 1)
+	p := s.producer(b, mq.ProducerConfig{Topic: topic})
+	for i := range b.N {
+		p.SendAsync(b.Context(), &mq.Record{Key: fmt.Append(nil, i), DeliverAt: time.Now().Add(24*time.Hour + rand.N(time.Hour))}, nil)
+	}
+	send(b, p, "now")
+	b.ResetTimer()
+	c := s.consumer(b, queueOf(topic))
+	if r := take(b, c, 1)[0]; r.Offset != int64(b.N) {
+		b.Fatalf("got offset %d", r.Offset)
+	}
+	b.StopTimer()
+	var late time.Duration
+	for range 100 {
+		must(b, p.Send(soon(b), &mq.Record{DeliverAt: time.Now().Add(20 * time.Millisecond)}))
+		late = max(late, time.Since(take(b, c, 1)[0].DeliverAt))
+	}
+	var mem runtime.MemStats
+	runtime.GC()
+	runtime.ReadMemStats(&mem)
+	b.ReportMetric(b.Elapsed().Seconds(), "s-to-pass")
+	b.ReportMetric(float64(late)/1e6, "ms-late-at-most")
+	b.ReportMetric(float64(mem.HeapAlloc)/1e6, "MB-heap")
 }

@@ -209,7 +209,10 @@ func (r *round) findSent(ctx context.Context) (*metadata.Topic, error) {
 			if err != nil {
 				return nil, err
 			}
-			for rec := range record.Records(rest[:info.Size], record.ReadOptions{}) { // an invalid batch has no letters
+			for rec, err := range record.Records(rest[:info.Size], record.ReadOptions{}) {
+				if err != nil {
+					break // an invalid batch of another producer
+				}
 				if offset, ok := deadletter.Origin(&rec, r.d.group, r.d.tp.Topic, r.d.tp.Partition); ok && pending[offset] {
 					r.stored[offset] = true
 				}
