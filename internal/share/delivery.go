@@ -187,7 +187,9 @@ func (m *Member) takeLocked() []*Delivery {
 	}
 	m.mu.inbox = nil
 	if !m.mu.polling {
-		m.mu.running += len(ds)
+		if m.mu.running += len(ds); len(ds) > 0 {
+			m.mu.prefetch.began = time.Now()
+		}
 		for d := m.startAheadLocked(); d != nil; d = m.startAheadLocked() {
 			ds = append(ds, d)
 		}
@@ -212,7 +214,7 @@ func (m *Member) Handle(ctx context.Context, d *Delivery, handler func(context.C
 	defer m.update(func() {
 		m.ackLocked(d, ack)
 		m.mu.running--
-		if m.mu.prefetch.stalled = false; exited {
+		if exited {
 			m.changed.Notify() // Next fills the slot
 		} else {
 			next = m.startAheadLocked()

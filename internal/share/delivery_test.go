@@ -55,3 +55,14 @@ func TestPrefetch_EachRecordWaitsItsOwnTime(t *testing.T) {
 		t.Error("the younger record did not get the free slot")
 	}
 }
+
+func TestPrefetch_StopsWhileAllHandlersAreSlow(t *testing.T) {
+	m := &Member{cfg: Config{Prefetch: 3, MaxBufferedBytes: 1}, work: notify.NewSignal()}
+	m.SetSlots(1)
+	m.mu.prefetch.ahead = []*Delivery{{partition: &partition{}}}
+	m.startAheadLocked()
+	began := m.mu.prefetch.began
+	if early, late := m.roomAheadLocked(began), m.roomAheadLocked(began.Add(aheadTime)); early != 3 || late != 0 {
+		t.Errorf("room for %d records at first, and for %d later", early, late)
+	}
+}

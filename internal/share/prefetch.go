@@ -10,18 +10,23 @@ import (
 // aheadTime is how long a prefetched record waits for a handler. Then it is returned, for other members.
 const aheadTime = time.Second
 
+// busyTime is how long after the start of its latest handler a member without a free slot still prefetches.
+// So members with slow handlers leave new records to idle members.
+const busyTime = 100 * time.Millisecond
+
 // prefetch has the records that a member has acquired for handlers that are still busy.
 type prefetch struct {
 	ahead     []*Delivery
-	requested int  // by calls in flight
-	stalled   bool // records were returned, and no handler has ended since
+	requested int       // by calls in flight
+	began     time.Time // the latest handler
 }
 
 // roomAheadLocked returns how many records the member may prefetch.
-func (m *Member) roomAheadLocked() int {
+func (m *Member) roomAheadLocked(now time.Time) int {
 	f := &m.mu.prefetch
 	room := m.cfg.Prefetch - len(f.ahead) - f.requested
-	if room <= 0 || f.stalled || m.mu.slots == 0 || m.mu.polling || !m.mayAcquireLocked() || slices.ContainsFunc(m.mu.partitions, (*partition).waitsForSlot) {
+	slow := m.mu.running >= m.mu.slots && now.Sub(f.began) > busyTime
+	if room <= 0 || slow || m.mu.slots == 0 || m.mu.polling || !m.mayAcquireLocked() || slices.ContainsFunc(m.mu.partitions, (*partition).waitsForSlot) {
 		return 0
 	}
 	return room
@@ -46,6 +51,7 @@ func (m *Member) startAheadLocked() *Delivery {
 		}
 		d.started, d.partition.starts = true, append(d.partition.starts, d)
 		m.mu.running++
+		f.began = time.Now()
 		return d
 	}
 	return nil

@@ -105,9 +105,9 @@ func (m *Member) scheduleLocked(now time.Time) time.Duration {
 	// Younger records stay. Otherwise only the partition that refills an empty prefetch would reach the handlers.
 	for f := &m.mu.prefetch; len(f.ahead) > 0 && passed(f.ahead[0].arrived.Add(aheadTime)); {
 		m.ackLocked(f.ahead[0], api.Ack{Type: api.AckReturn})
-		f.ahead[0], f.ahead, f.stalled = nil, f.ahead[1:], true
+		f.ahead[0], f.ahead = nil, f.ahead[1:]
 	}
-	room := m.roomAheadLocked()
+	room := m.roomAheadLocked(now)
 	hungry, first, n := m.freeLocked()+room > 0, m.mu.turn, len(m.mu.partitions)
 	for i := range n {
 		p := m.mu.partitions[(first+i)%n]
