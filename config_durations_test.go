@@ -27,12 +27,14 @@ func TestConfig_LargestDurationMeansForever(t *testing.T) {
 			})
 		}
 		for _, field := range durations(mq.ConsumerConfig{}) {
-			if field == "SessionTimeout" || field == "RebalanceTimeout" {
+			if field == "SessionTimeout" || field == "RebalanceTimeout" || field == "LockTimeout" {
 				continue // they have an upper bound, which the error names
 			}
 			t.Run("consumer "+field, func(t *testing.T) {
 				cfg := mq.ConsumerConfig{Topics: []string{"t"}, GroupID: field}
 				setForever(&cfg, field)
+				take(t, s.consumer(t, cfg), 1)
+				cfg.GroupID, cfg.Queue = "queue-"+field, true
 				take(t, s.consumer(t, cfg), 1)
 			})
 		}
