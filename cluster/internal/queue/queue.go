@@ -89,7 +89,7 @@ func (q *Queue) Replace(id uint64, offset int64) *Queue {
 	next := newQueue(q.records, q.group, q.now)
 	next.id, next.cursor, next.clock = id, offset, max(q.wall, 0)
 	next.store.cleared, next.mustCommit = true, true
-	next.Begin(q.now, q.retention)
+	next.Begin(q.start, max(q.end, offset), q.now, q.retention)
 	return next
 }
 
@@ -108,16 +108,15 @@ func (q *Queue) timelines() [4]*timeline {
 // ID returns the QueueID of the group.
 func (q *Queue) ID() uint64 { return q.id }
 
-// Begin begins a step. retention is that of the topic, negative for no limit.
-func (q *Queue) Begin(now Time, retention time.Duration) {
+// Begin begins a step. retention is that of the topic, negative for no limit. Read start and end of the log
+// before the clocks. Otherwise a record could overtake a delayed record that was due before its append.
+func (q *Queue) Begin(start, end int64, now Time, retention time.Duration) {
 	q.clock += now.Monotonic - q.now.Monotonic
-	q.now, q.wall, q.retention = now, now.Wall, retention
+	q.start, q.end, q.now, q.wall, q.retention = start, end, now, now.Wall, retention
 	q.examined, q.records.decoded, q.unfinished = 0, 0, false
 	if q.id == 0 {
 		return
 	}
-	st := q.records.log.State()
-	q.start, q.end = st.Start, st.End
 	if q.cursor < q.start {
 		q.deleted += q.start - q.cursor
 		q.cursor = q.start

@@ -69,7 +69,7 @@ func (l *leader) write(change func(*storage.LogBatch)) {
 }
 
 func (l *leader) step(calls func()) {
-	l.q.Begin(l.now, l.retention)
+	l.q.Begin(l.log.State().Start, l.log.State().End, l.now, l.retention)
 	calls()
 	c, err := l.q.End()
 	if l.must(err); c != nil {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -40,6 +41,7 @@ type dispatcher struct {
 	users   atomic.Int32  // callers that have it
 	used    atomic.Bool   // since the last step
 	id      atomic.Uint64 // the committed QueueID; 0 before the first step
+	calls   atomic.Int64  // number of the latest call
 	opening chan struct{} // capacity 1, held by open
 	waiters waiters
 	sender  sender
@@ -64,6 +66,7 @@ type call struct {
 	response *api.AcquireResponse
 	task     func() (complete bool, err error)
 
+	number    int64
 	abandoned atomic.Bool
 	err       error
 	done      chan error // capacity 1
@@ -99,7 +102,7 @@ func (d *dispatcher) do(ctx context.Context, c *call) error {
 func (d *dispatcher) enqueue(c *call) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	switch {
+	switch c.number = d.calls.Add(1); {
 	case d.mu.err != nil:
 		return d.mu.err
 	case len(d.mu.acquires)+len(d.mu.tasks) >= maxCalls:
@@ -112,11 +115,12 @@ func (d *dispatcher) enqueue(c *call) error {
 	return nil
 }
 
-// dequeue takes the next call from mu.acquires or mu.tasks. It returns nil if there is none.
-func (d *dispatcher) dequeue(calls *[]*call) (c *call) {
+// dequeue takes the next call from mu.acquires or mu.tasks, up to the number last. It returns nil if there
+// is none.
+func (d *dispatcher) dequeue(calls *[]*call, last int64) (c *call) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	for len(*calls) > 0 {
+	for len(*calls) > 0 && (*calls)[0].number <= last {
 		c, (*calls)[0], *calls = (*calls)[0], nil, (*calls)[1:]
 		if !c.abandoned.Load() {
 			return c
@@ -150,7 +154,7 @@ func (d *dispatcher) fail(err error) {
 	d.mu.err = err
 	d.mu.Unlock()
 	for _, calls := range []*[]*call{&d.mu.acquires, &d.mu.tasks} {
-		for c := d.dequeue(calls); c != nil; c = d.dequeue(calls) {
+		for c := d.dequeue(calls, math.MaxInt64); c != nil; c = d.dequeue(calls, math.MaxInt64) {
 			c.done <- err
 		}
 	}
@@ -218,24 +222,26 @@ func (d *dispatcher) begin(ctx context.Context) error {
 		return fmt.Errorf("%s: %w: epoch %d has begun", p.Replica.Name(), mqerr.ErrLeaderNotAvailable, p.Epoch)
 	}
 	retention, _ := p.Topic.Config.Cleanup()
+	log := d.records.Log.State()
 	now := d.now()
 	if pause := time.Duration(now.Monotonic-d.began) * time.Millisecond; d.began != 0 && pause > d.planned+stall {
 		d.queue.Stalled(pause) // a commit was slow, or the process was suspended
 	}
 	d.began = now.Monotonic
-	d.queue.Begin(now, retention)
+	d.queue.Begin(log.Start, log.End, now, retention)
 	return nil
 }
 
 // step handles calls and timers, commits, and answers. It returns when the next step is due.
 func (d *dispatcher) step(ctx context.Context) (wait time.Duration, err error) {
+	last := d.calls.Load() // later calls are newer than the time of the step, so their retries would be early
 	if err := d.begin(ctx); err != nil {
 		return 0, err
 	}
 	calls := d.runTask()
 	var state availability
 	for len(calls) < maxCalls && (len(calls) == 0 || !d.queue.Full()) {
-		c := d.dequeue(&d.mu.acquires)
+		c := d.dequeue(&d.mu.acquires, last)
 		if c == nil {
 			break
 		}
@@ -264,7 +270,7 @@ func (d *dispatcher) step(ctx context.Context) (wait time.Duration, err error) {
 // runTask continues or begins a task, and returns it if it is complete.
 func (d *dispatcher) runTask() []*call {
 	if d.task == nil || d.task.abandoned.Load() {
-		d.task = d.dequeue(&d.mu.tasks)
+		d.task = d.dequeue(&d.mu.tasks, math.MaxInt64)
 	}
 	c := d.task
 	if c == nil {
