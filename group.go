@@ -7,13 +7,13 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
 	"github.com/google/uuid"
 
 	"github.com/raftmq/mq/internal/api"
+	"github.com/raftmq/mq/internal/deadletter"
 	"github.com/raftmq/mq/internal/fetch"
 	"github.com/raftmq/mq/internal/mqerr"
 	"github.com/raftmq/mq/internal/request"
@@ -772,7 +772,7 @@ func (a *Admin) alterQueue(ctx context.Context, groupID string, c QueueChange) (
 	}
 	req := &api.AlterQueueRequest{Queue: queues[0], Type: ack}
 	if c.Action == QueueReject {
-		req.Reason = cmp.Or(strings.ToValidUTF8(c.Reason[:min(len(c.Reason), api.MaxReasonBytes)], ""), "rejected by an operator")
+		req.Reason = cmp.Or(deadletter.Truncate(c.Reason, api.MaxReasonBytes), "rejected by an operator")
 	}
 	for rest := c.Offsets; ; {
 		n := min(len(rest), api.MaxAcquire)

@@ -137,14 +137,10 @@ func (s *Server) shareOffsets(ctx context.Context, q kmsg.DescribeShareGroupOffs
 // describeQueue calls the leader of a partition, until ctx ends.
 func (s *Server) describeQueue(ctx context.Context, queue api.Queue) (res *api.DescribeQueueResponse, err error) {
 	err = routed.Retry(ctx, forwardTimeout, temporary, func(ctx context.Context) error {
-		leader, err := s.cfg.Router.Leader(ctx, queue.Topic, queue.Partition)
-		if err != nil {
+		return routed.Leader(ctx, s.cfg.Router, queue.TopicPartition, func(b api.Broker) (err error) {
+			res, err = b.DescribeQueue(ctx, &api.DescribeQueueRequest{Queue: queue})
 			return err
-		}
-		if res, err = leader.Broker.DescribeQueue(ctx, &api.DescribeQueueRequest{Queue: queue}); err != nil {
-			s.cfg.Router.Failed(leader, err)
-		}
-		return err
+		})
 	})
 	return res, routed.Outcome(err)
 }

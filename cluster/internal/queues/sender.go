@@ -171,14 +171,7 @@ func (r *round) createTopic(ctx context.Context) error {
 func (r *round) atLeader(ctx context.Context, fn func(context.Context, api.Broker) error) error {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	leader, err := r.router.Leader(ctx, r.Intent.Topic, r.Intent.Partition)
-	if err != nil {
-		return err
-	}
-	if err = fn(ctx, leader.Broker); err != nil {
-		r.router.Failed(leader, err)
-	}
-	return err
+	return request.Leader(ctx, r.router, r.Intent.TopicPartition, func(b api.Broker) error { return fn(ctx, b) })
 }
 
 // findSent finds the letters that earlier rounds have sent. It returns the topic of the intent, or nil if

@@ -2,11 +2,11 @@ package wire
 
 import (
 	"context"
-	"strings"
 	"time"
 	"unicode/utf8"
 
 	"github.com/raftmq/mq/internal/api"
+	"github.com/raftmq/mq/internal/deadletter"
 	"github.com/raftmq/mq/transport/internal/mqpb"
 )
 
@@ -81,7 +81,7 @@ func encodeAcks(acks []api.Ack) *mqpb.Acks {
 	for i, a := range acks {
 		m.Offsets[i], m.Deliveries[i], m.Types[i], m.Delays[i] = a.Offset, a.Deliveries, byte(a.Type), int64(a.Delay)
 		if a.Reason != "" {
-			reason := strings.ToValidUTF8(a.Reason[:min(len(a.Reason), longest)], "")
+			reason := deadletter.Truncate(a.Reason, longest)
 			m.ReasonSizes[i], m.Reasons = uint32(len(reason)), append(m.Reasons, reason...)
 		}
 	}

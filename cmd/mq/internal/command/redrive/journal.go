@@ -10,16 +10,13 @@ import (
 
 	"github.com/raftmq/mq"
 	"github.com/raftmq/mq/internal/deadletter"
+	"github.com/raftmq/mq/internal/topic"
 )
 
 // headerID identifies the letter from which a record was made. Its value is also the Record.ID.
 const headerID = "mq-redrive-id"
 
-const (
-	journalVersion = 1
-	journalSuffix  = deadletter.JournalSuffix
-	maxTopicName   = 249
-)
+const journalVersion = 1
 
 // journal is a topic that lists the finished letters of a dead-letter topic. A committed offset can't
 // do that, because filters leave gaps. Each batch of letters takes three steps:
@@ -60,7 +57,7 @@ type end struct {
 // openJournal reads or creates the journal, and completes the batches of interrupted runs.
 func openJournal(ctx context.Context, c cluster, producer *mq.Producer, dead mq.TopicInfo) (*journal, error) {
 	j := &journal{cluster: c, producer: producer, dead: dead, finished: map[position]bool{}}
-	j.name = dead.Name[:min(len(dead.Name), maxTopicName-len(journalSuffix))] + journalSuffix
+	j.name = dead.Name[:min(len(dead.Name), topic.MaxNameLength-len(deadletter.JournalSuffix))] + deadletter.JournalSuffix
 	info, err := c.admin.DescribeTopic(ctx, j.name)
 	if errors.Is(err, mq.ErrUnknownTopicOrPartition) {
 		if producer == nil {
