@@ -78,7 +78,7 @@ const (
 // acquire reserves memory for the response before the broker locks records. If there is no memory,
 // the request only acknowledges records, and the member asks again.
 func (s *Server) acquire(ctx context.Context, b api.Broker, q *api.AcquireRequest) (*api.AcquireResponse, error) {
-	if q.MaxRecords <= 0 && q.Prefetch <= 0 {
+	if !q.WantsRecords() {
 		return b.Acquire(ctx, q)
 	}
 	if most := min(s.cfg.MaxFetchBytes, maxAcquireBytes); q.MaxBytes <= 0 || q.MaxBytes > most {

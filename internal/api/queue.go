@@ -101,6 +101,9 @@ type AcquireRequest struct {
 	Prefetch int
 }
 
+// WantsRecords reports whether the request asks for records. Otherwise it only acknowledges records.
+func (r *AcquireRequest) WantsRecords() bool { return r.MaxRecords > 0 || r.Prefetch > 0 }
+
 // AckType is the outcome of a delivery.
 type AckType int8
 
@@ -198,6 +201,9 @@ type QueueCounts struct {
 	DeadLetters int64
 	Deleted     int64 // by retention or a trim, before they were finished
 }
+
+// Unfinished returns the number of unfinished records, which is the lag of the group.
+func (c QueueCounts) Unfinished() int64 { return c.Due + c.Waiting + c.Locked + c.Blocked + c.Rejected }
 
 // RecordState is the state of an unfinished record.
 type RecordState string

@@ -24,8 +24,6 @@ type call struct {
 	probe     bool
 }
 
-func (c *call) wantsRecords() bool { return c.MaxRecords+c.Prefetch > 0 }
-
 // renews reports whether Acks[i] keeps the lock.
 func (c *call) renews(i int) bool {
 	return c.Acks[i].Type == api.AckRenew || c.Acks[i].Type == api.AckStart
@@ -49,7 +47,7 @@ func (m *Member) acquireLocked(p *partition, want, ahead int, renew bool, now ti
 	m.mu.requested += want
 	m.mu.prefetch.requested += ahead
 	timeout := m.timeout(p.failures / 8)
-	if c.wantsRecords() {
+	if c.WantsRecords() {
 		timeout = m.timeout(p.slow)
 	}
 	m.loops.Go(func() { // ends with ctx
@@ -120,7 +118,7 @@ func (m *Member) send(ctx context.Context, c *call) {
 		default:
 			p.leader, p.available, p.failures, p.err, p.unsure, p.lostResponse = leader, resp.Available, 0, nil, false, false
 			lost = m.confirmLocked(c, resp.Lost) + m.receiveLocked(p, ds, c.MaxRecords)
-			if c.wantsRecords() {
+			if c.WantsRecords() {
 				p.noPrefetch = c.Prefetch > 0 && len(ds) <= c.MaxRecords && resp.Available > 0
 			}
 			p.acks = slices.DeleteFunc(p.acks, func(d *Delivery) bool { return d.done })
@@ -138,7 +136,7 @@ func (m *Member) send(ctx context.Context, c *call) {
 // notePaceLocked counts slow calls for records. partition.failures can't count them: the call after a failure
 // needs no commit, and succeeds.
 func (m *Member) notePaceLocked(c *call, err error) {
-	if !c.wantsRecords() {
+	if !c.WantsRecords() {
 		return
 	}
 	// Half of the timeout, because a broker may give up before the deadline.
@@ -155,7 +153,7 @@ func (c *call) markUncertainLocked(sent bool) {
 	if !sent {
 		return
 	}
-	c.partition.lostResponse = c.partition.lostResponse || c.wantsRecords()
+	c.partition.lostResponse = c.partition.lostResponse || c.WantsRecords()
 	for i, d := range c.named {
 		d.resent = d.resent || !c.renews(i)
 	}

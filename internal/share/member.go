@@ -193,7 +193,7 @@ func (m *Member) Lag(ctx context.Context) (map[fetch.Key]int64, error) {
 			_, err := m.atLeader(ctx, p, func(b api.Broker) error {
 				d, err := b.DescribeQueue(ctx, &api.DescribeQueueRequest{Queue: p.queue})
 				if err == nil {
-					lag[p.key] = d.Due + d.Waiting + d.Locked + d.Blocked + d.Rejected
+					lag[p.key] = d.Unfinished()
 				}
 				return err
 			})

@@ -124,7 +124,7 @@ func (s *Server) shareOffsets(ctx context.Context, q kmsg.DescribeShareGroupOffs
 			if p >= 0 && int(p) < len(read[t.Topic].Partitions) {
 				c, err := s.describeQueue(ctx, api.Queue{TopicPartition: partitionOf(t.Topic, out.TopicID, p), Group: q.GroupID, QueueID: g.QueueID})
 				if part.ErrorCode, part.ErrorMessage = codeOf(err), messageOf(err); err == nil {
-					part.StartOffset, part.Lag = c.FirstUnfinished, c.Due+c.Waiting+c.Locked+c.Blocked+c.Rejected
+					part.StartOffset, part.Lag = c.FirstUnfinished, c.Unfinished()
 				}
 			}
 			out.Partitions = append(out.Partitions, part)

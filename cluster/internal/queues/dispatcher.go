@@ -246,7 +246,7 @@ func (d *dispatcher) step(ctx context.Context) (wait time.Duration, err error) {
 			break
 		}
 		calls = append(calls, c)
-		if c.acquire.MaxRecords > 0 || c.acquire.Prefetch > 0 {
+		if c.acquire.WantsRecords() {
 			state.arrived++
 		}
 		c.response, c.err = d.acquire(c.acquire)
