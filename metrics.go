@@ -3,11 +3,9 @@
 package mq
 
 import (
-	"cmp"
 	"net/http"
 	"runtime"
 	"runtime/debug"
-	"slices"
 	"strconv"
 	"time"
 
@@ -316,9 +314,6 @@ func (b *Broker) Stats() BrokerStats {
 	for _, q := range b.node.QueueStats() {
 		s.Queues = append(s.Queues, QueueStats{q.Group, q.Topic, q.Partition, queueCounts(q.QueueCounts)})
 	}
-	slices.SortFunc(s.Queues, func(a, b QueueStats) int {
-		return cmp.Or(cmp.Compare(a.Group, b.Group), cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
-	})
 	for _, f := range n.ProduceFailures {
 		s.ProduceFailures = append(s.ProduceFailures, ProduceFailures(f))
 	}

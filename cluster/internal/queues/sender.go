@@ -256,15 +256,13 @@ func (r *round) send(ctx context.Context, maxBytes int) error {
 			Attempts: int(l.Attempts), Reason: l.Reason, Error: l.Failure,
 		}
 		letter.Offset = l.Offset
-		alone, err := r.encode([]deadletter.Letter{letter}, deadletter.Forms[0])
-		if err != nil {
-			return err
-		}
-		if size += len(alone); size > min(maxBytes, letterBytes) && len(batch) > 0 {
+		key, value, headers := letter.In(deadletter.Forms[0])
+		alone := record.HeaderSize + new(record.Builder).SizeOf(key, value, headers, 0) // as its own batch
+		if size += alone; size > min(maxBytes, letterBytes) && len(batch) > 0 {
 			if err := r.produce(ctx, batch, maxBytes); err != nil {
 				return err
 			}
-			batch, size = nil, len(alone)
+			batch, size = nil, alone
 		}
 		// A copy, so that the letter does not keep the whole batch of its record in memory.
 		letter.Key, letter.Value, letter.Headers = bytes.Clone(letter.Key), bytes.Clone(letter.Value), slices.Clone(letter.Headers)

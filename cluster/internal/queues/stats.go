@@ -29,6 +29,7 @@ type statsCache struct {
 }
 
 // QueueStats counts the records of the queue groups in all partitions that this broker leads.
+// The result is sorted by group, topic and partition.
 func (s *Service) QueueStats() []Stats {
 	s.stats.Lock()
 	defer s.stats.Unlock()
