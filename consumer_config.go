@@ -31,7 +31,8 @@ type ConsumerConfig struct {
 	// matches it, including topics that are created later. Only for members of a group. Default "",
 	// none. Kafka: subscribe(SubscriptionPattern).
 	//
-	// In a queue group, it matches neither the group's dead-letter topics nor names like *.dead.*.dead.
+	// In a queue group, it matches neither the group's dead-letter topics nor names like *.dead.*.dead
+	// and *.redriven.
 	TopicPattern string `yaml:"topic_pattern"`
 
 	// Partitions are the numbers of the partitions to read of each topic. The consumer is then not

@@ -107,7 +107,7 @@ func (c *Consumer) rangeQueue(ctx context.Context, yield func(*Record, error) bo
 	var last *share.Delivery
 	defer func() {
 		if last != nil {
-			c.queue.Settle(last, api.Ack{Type: api.AckRelease, Reason: "the loop over Messages has ended before the record was acknowledged"})
+			c.queue.AcknowledgeAsync(last, api.Ack{Type: api.AckRelease, Reason: "the loop over Messages has ended before the record was acknowledged"})
 		}
 	}()
 	for {

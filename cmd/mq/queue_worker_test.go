@@ -48,7 +48,7 @@ func (o outcome) String() string {
 
 var errJob = errors.New("the job fails as planned")
 
-// jobPlan is the value of a record. It tells the handler what to do.
+// jobPlan is the value of a record. It sets the duration and the outcome of each attempt.
 type jobPlan struct {
 	Job      uint32
 	Work     time.Duration

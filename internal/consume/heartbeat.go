@@ -142,7 +142,7 @@ func (m *member) fail(err error) {
 	m.e.Set.Broadcast()
 }
 
-// sendLeave tells the coordinator that the member leaves. A static member says that it may
+// sendLeave sends the heartbeat that leaves the group. A static member says that it may
 // come back. If no coordinator has ever answered, there is only one attempt.
 func (m *member) sendLeave(ctx context.Context) {
 	m.mu.Lock()

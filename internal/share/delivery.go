@@ -229,8 +229,8 @@ func (m *Member) Handle(ctx context.Context, d *Delivery, handler func(context.C
 	return nil
 }
 
-// Settle has the outcome of a record sent, unless it has one. It does not wait.
-func (m *Member) Settle(d *Delivery, ack api.Ack) { m.update(func() { m.ackLocked(d, ack) }) }
+// AcknowledgeAsync sends the outcome of a record in the background, unless the record has an outcome.
+func (m *Member) AcknowledgeAsync(d *Delivery, ack api.Ack) { m.update(func() { m.ackLocked(d, ack) }) }
 
 var errNotHeld = errors.New("the lock has expired, or the record was acknowledged before")
 

@@ -75,7 +75,7 @@ func (m *Member) heartbeat(req api.GroupHeartbeatRequest) (*api.GroupHeartbeatRe
 	return resp, err
 }
 
-// sendLeave tells the coordinator that the member leaves. If no coordinator has ever answered, there is
+// sendLeave sends the heartbeat that leaves the group. If no coordinator has ever answered, there is
 // only one attempt.
 func (m *Member) sendLeave(ctx context.Context) {
 	m.mu.Lock()

@@ -1,5 +1,6 @@
 // Package partition is the state machine of a topic partition: a log of record batches, the
-// producers that it remembers for idempotence, and the state of queue groups. Every replica applies the same commands to it.
+// producers that it remembers for idempotence, and the state of queue groups.
+// Every replica applies the same commands to it.
 //
 // The package depends neither on raft nor on the broker.
 package partition

@@ -15,9 +15,9 @@ import (
 	"github.com/raftmq/mq/internal/request"
 )
 
-// A partition creates or deletes the state of a group only on the word of the coordinator. It reads its
-// own QueueID, asks the coordinator, and replaces the state if it still has that QueueID. All other work
-// goes on without the coordinator.
+// A partition creates or deletes the state of a group only after the coordinator confirms the change.
+// It reads its own QueueID, asks the coordinator, and replaces the state if it still has that QueueID.
+// No other operation needs the coordinator.
 
 // cleanupInterval is how often a leader looks for the state of deleted groups.
 const cleanupInterval = time.Minute

@@ -137,13 +137,13 @@ func (j *journal) begin(ctx context.Context, batch string, records []*mq.Record)
 		}
 	}
 	e := entry{Batch: batch}
-	for topic, numbers := range partitions {
-		ends, err := j.admin.ListOffsets(ctx, topic, mq.StartLatest, numbers...)
+	for name, numbers := range partitions {
+		ends, err := j.admin.ListOffsets(ctx, name, mq.StartLatest, numbers...)
 		if err != nil {
 			return err
 		}
 		for _, at := range ends {
-			e.Ends = append(e.Ends, end{topic, at.Partition, at.Offset})
+			e.Ends = append(e.Ends, end{name, at.Partition, at.Offset})
 		}
 	}
 	return j.write(ctx, e)
